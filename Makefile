@@ -14,6 +14,10 @@ LINT_READY := $(VENV)/.ready-lint
 TOOLS_READY := $(VENV)/.ready-tools
 PROTOS_READY := $(VENV)/.ready-protos
 CLIENTS_READY := $(VENV)/.ready-clients
+NODE_READY := $(VENV)/.ready-node
+
+NODE_BIN := $(VENV)/node/node_modules/.bin
+PAGE := quaestor_actors/cli/page
 
 # The versions that everything is set up with. What the package accepts is in pyproject.toml.
 VERSIONS := requirements/tested.txt
@@ -26,7 +30,7 @@ OF_TESTS := pyproject.toml --all-extras --group test --group tools
 PROCESSES := $(shell expr 2 '*' $$(nproc))
 PYTEST := pytest -n $(PROCESSES) --dist loadfile --no-loadscope-reorder --max-worker-restart 0
 
-.PHONY: help run test clients test-long test-latest test-newest test-lowest versions check lint bench balance xds api \
+.PHONY: help run test clients test-long test-latest test-newest test-lowest versions check lint bench balance xds api page \
   registry leaders hosts machines changes outages histories nightly mutants coverage soak screenshots protos clean
 .DEFAULT_GOAL := help
 
@@ -40,7 +44,7 @@ run: $(RUN_READY)  ## Run the sample cluster until Ctrl+C
 test: $(TEST_READY)  ## Prove the project (5 minutes on two cores)
 	PYTHONHASHSEED=0 $(BIN)/python -m $(PYTEST) -m "not long"
 
-test-long: $(TEST_READY) $(CLIENTS_READY)  ## Run what is slow by nature, all examples, and the lowest versions (25 minutes)
+test-long: $(TEST_READY) $(CLIENTS_READY) $(NODE_READY)  ## Run what is slow by nature, all examples, and the lowest versions (25 minutes)
 	PYTHONHASHSEED=0 QUAESTOR_PROFILE=long $(BIN)/python -m $(PYTEST) -m "long or hypothesis"
 	$(MAKE) test-lowest
 
@@ -60,11 +64,13 @@ versions: $(TOOLS_READY)  ## Take the newest versions as those that everything i
 
 check: lint test  ## Lint, types, import rules, stubs, tests
 
-lint: $(LINT_READY)
+lint: $(LINT_READY) $(NODE_READY)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
+	$(NODE_BIN)/biome ci --error-on-warnings --indent-style=space --line-width=120 $(PAGE)
+	$(NODE_BIN)/tsc --allowJs --checkJs --noEmit --strict --target es2023 --module es2022 $(PAGE)/main.js
 
 bench: $(RUN_READY)  ## Compare with other supervisors (about 20 minutes, best as root)
 	$(BIN)/python benchmarks/supervisors.py
@@ -78,6 +84,9 @@ xds: $(TEST_READY)  ## Measure clients that balance by xDS (about 8 minutes, bes
 
 api: $(TEST_READY)  ## Measure what the HTTP API costs, and how soon a client hears of a crash (about 6 minutes)
 	PYTHONPATH=tests $(BIN)/python benchmarks/api.py
+
+page: $(TEST_READY)  ## Measure what open pages cost, and how soon they show a crash; needs Chromium (about 8 minutes)
+	PYTHONPATH=tests $(BIN)/python benchmarks/page.py
 
 registry: $(TEST_READY)  ## Measure the registry with up to 10,000 locations (about 6 minutes)
 	$(BIN)/python benchmarks/registry.py
@@ -116,8 +125,9 @@ soak: $(TEST_READY)  ## Hurt a cluster for an hour; memory and descriptors must 
 mutants: $(TEST_READY)  ## Plant faults into copies of the package, and see that tests notice (FAULTS= chooses; about 40 minutes)
 	PYTHONPATH=tests $(BIN)/python -P -m mutants.run '$(FAULTS)'
 
-screenshots: $(RUN_READY)  ## Take the pictures of the documentation anew
+screenshots: $(TEST_READY) $(NODE_READY)  ## Take the pictures of the documentation anew; those of the page need Chromium
 	$(BIN)/python docs/screenshots/take.py
+	QUAESTOR_PICTURES=docs/screenshots $(BIN)/python -m pytest -q tests/page/test_looks.py
 
 $(RUN_READY): pyproject.toml setup.cfg $(VERSIONS)
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 11) else \
@@ -137,6 +147,12 @@ $(LINT_READY): $(TEST_READY)
 
 $(TOOLS_READY): $(RUN_READY)
 	$(BIN)/python $(INSTALL) --group tools
+	touch $@
+
+$(NODE_READY): requirements/package.json | $(RUN_READY)
+	mkdir -p $(VENV)/node
+	cp requirements/package.json $(VENV)/node
+	npm install --prefix $(VENV)/node --silent --no-audit --no-fund --no-package-lock
 	touch $@
 
 CLIENTS := $(VENV)/clients

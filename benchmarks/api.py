@@ -1,6 +1,6 @@
 """Measures what the HTTP API costs, and how soon a client hears of a crash.
 
-Ten clients follow the events of 300 members, as ten open pages would. The members are of one agent, and then of 300.
+Ten clients follow the events of 300 members. The members are of one agent, and then of 300.
 
 Exit code: 0 if every goal is kept; 1 if one is not; 2 if something could not be measured; 130 after Ctrl+C.
 """
@@ -32,7 +32,7 @@ from support.cluster import Cluster
 from support.ports import free_port
 
 MEMBERS = 300
-PAGES = 10
+CLIENTS = 10
 REQUESTS = 200
 CRASHES = 50
 CRASH_EVERY_S = 0.2
@@ -84,9 +84,11 @@ def _running(folder: Path, agents: int, *, has_api: bool = True) -> Iterator[tup
         yield cluster, ApiClient(port)
     finally:
         cluster.clean_up()
+        # The members are this program's zombies now, and the next cluster would read each of them when it measures.
+        processes.reap()
 
 
-class Page(AbstractContextManager["Page"]):
+class Client(AbstractContextManager["Client"]):
     """A client that follows the events, and notes when it hears of a failed process."""
 
     def __init__(self, port: int) -> None:
@@ -129,14 +131,14 @@ def _percent(pid: int, seconds: float, act: Callable[[], Any] | None = None) -> 
     return (processes.scheduled_ns([pid]) - before) / (time.monotonic() - began) / 1e7
 
 
-def _crash_some(cluster: Cluster, page: Page) -> list[float]:
+def _crash_some(cluster: Cluster, client: Client) -> list[float]:
     """Kill members one after the other, and return how many ms later the client heard of each."""
     members = [each for each in cluster.status()["members"] if each["state"] == "serving"][:CRASHES]
     delays_ms = []
     for member in members:
         began = time.monotonic()
         os.kill(member["pid"], signal.SIGKILL)
-        while (heard := page.heard.get(timeout=_START_S))[0] != member["member"]:
+        while (heard := client.heard.get(timeout=_START_S))[0] != member["member"]:
             pass
         delays_ms.append((heard[1] - began) * 1000)
         time.sleep(CRASH_EVERY_S)
@@ -157,16 +159,16 @@ def _measured(cluster: Cluster, api: ApiClient, what: str, rest_s: float) -> Ite
     yield Figure(text=f"{what}: processor time of a status request, ms", value=spent_ms)
     with ExitStack() as opened:
         before = processes.scheduled_ns([pid])
-        pages = [opened.enter_context(Page(api.port)) for _ in range(PAGES)]
-        spent_ms = (processes.scheduled_ns([pid]) - before) / 1e6 / PAGES
-        yield Figure(text=f"{what}: processor time to open the events on a page, ms", value=spent_ms)
-        text = f"{what}: {PAGES} pages open for {rest_s:g} s, % of a processor"
+        clients = [opened.enter_context(Client(api.port)) for _ in range(CLIENTS)]
+        spent_ms = (processes.scheduled_ns([pid]) - before) / 1e6 / CLIENTS
+        yield Figure(text=f"{what}: processor time to open the events for a client, ms", value=spent_ms)
+        text = f"{what}: {CLIENTS} clients open for {rest_s:g} s, % of a processor"
         yield Figure(text=text, value=_percent(pid, rest_s), goal=3)
         delays_ms: list[float] = []
-        spent = _percent(pid, 0, lambda: delays_ms.extend(_crash_some(cluster, pages[0])))
-        yield Figure(text=f"{what}: from a crash to a page, median ms", value=statistics.median(delays_ms), goal=200)
+        spent = _percent(pid, 0, lambda: delays_ms.extend(_crash_some(cluster, clients[0])))
+        yield Figure(text=f"{what}: from a crash to a client, median ms", value=statistics.median(delays_ms), goal=200)
         yield Figure(text=f"{what}: the same, longest of {CRASHES}, ms", value=max(delays_ms), goal=200)
-        text = f"{what}: {PAGES} pages while {CRASHES} members crash one after the other, % of a processor"
+        text = f"{what}: {CLIENTS} clients while {CRASHES} members crash one after the other, % of a processor"
         yield Figure(text=text, value=spent)
     memory = psutil.Process(pid).memory_full_info()
     yield Figure(text=f"{what}: memory afterwards, PSS, MB", value=memory.pss / _MB, goal=45)

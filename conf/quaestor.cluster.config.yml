@@ -13,7 +13,7 @@ clusterConfig:
   # autoShutdown: never                    # or any_significant, all_significant: ends when their work is done
   # logLevel: info                         # debug, info, warning, error
   # metrics: {port: 9150}                  # for Prometheus, on 127.0.0.1; default: none
-  # api: {port: 5180}                      # HTTP API for programs, on 127.0.0.1; default: none
+  # api: {port: 5180}                      # HTTP API and the page, on 127.0.0.1; default: none
   # notify: {ops: {program: /usr/local/bin/page}}  # who hears of incidents, also by webhook or mail; default: nobody
   # cookieFile: cookie                     # the secret of several hosts; see docs/hosts.md
   # hosts: {a1: {address: 10.0.0.1}, a2: {address: 10.0.0.2}}  # that are one cluster, with the same file

@@ -13,10 +13,13 @@ from typing import Any, Protocol
 
 from thespian.actors import ActorAddress
 
+from quaestor_actors.actors import listening
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.listening import Listening
 from quaestor_actors.actors.messages.api import StartApi
+from quaestor_actors.actors.messages.observer import Surroundings
 from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
+from quaestor_actors.actors.observer import Observer
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 
@@ -36,12 +39,16 @@ class Server(Protocol):
     def stop(self) -> Coroutine[Any, Any, None]:
         """Answer no more requests."""
 
+    def surroundings(self) -> Coroutine[Any, Any, Surroundings]:
+        """Return the facts about this host that its tree does not know."""
+
 
 class ApiActor(ProcessActor):
-    """Shell around `cli.api.server`."""
+    """Shell around `cli.api.server`, and the owner of the host's observer."""
 
     _server: Server
     _listening: Listening
+    _observer: Observer
 
     def __init__(self) -> None:
         """Begin empty; StartApi brings the specification."""
@@ -50,6 +57,8 @@ class ApiActor(ProcessActor):
         self._loop = self.outside.make(LoopThread, name="api", on_crash=self._mailbox.post)
         self._awaited: dict[str, Future[Any]] = {}
         """The replies for which threads of the server wait, by the ids of their requests."""
+        self._is_looking = False
+        """The server's thread looks for the surroundings."""
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
         """Handle messages of the root, and the replies to the server's requests."""
@@ -63,13 +72,16 @@ class ApiActor(ProcessActor):
                 self.end()
             case _ if (awaited := self._awaited.pop(getattr(message, "request_id", ""), None)) is not None:
                 awaited.set_result(message)
-            case _:
+            case _ if not self._observer.handle(message):
                 # The thread has waited for long enough, and has gone on.
                 self.log.debug("a late %s", type(message).__name__)
 
-    def on_wake(self, _key: str) -> None:
-        """Try to listen again."""
-        self._listening.listen()
+    def on_wake(self, key: str) -> None:
+        """Try to listen again, or let the observer work."""
+        if key == listening.WAKE_KEY:
+            self._listening.listen()
+        else:
+            self._observer.wake(key)
 
     def _start_server(self) -> None:
         self._loop.call(self._server.start()).result(LISTEN_DEADLINE_S)
@@ -82,6 +94,14 @@ class ApiActor(ProcessActor):
         self._listening = Listening(self, self._start_server, self._server.url)
         self._listening.listen()
         self.send(sender, Ready(identity=self.identity, pid=os.getpid()))
+        self._observer = Observer(self, message.log_directory, self._look_around)
+
+    def _look_around(self) -> None:
+        # The peers daemon may take seconds to answer.
+        if not self._is_looking:
+            self._is_looking = True
+            looking = self._loop.call(self._server.surroundings())
+            looking.add_done_callback(self._mailbox.post)
 
     def _ask(self, request: Any, timeout_s: float) -> Any:
         """On a thread of the server: send a request to the root, and return the reply; None: there was none in time."""
@@ -98,4 +118,8 @@ class ApiActor(ProcessActor):
         for item in self._mailbox.drain():
             if isinstance(item, BaseException):
                 raise item
-            self.send(self.parent, item)
+            if isinstance(item, Future):
+                self._is_looking = False
+                self._observer.handle(item.result())
+            else:
+                self.send(self.parent, item)

@@ -17,7 +17,7 @@ from quaestor_actors.actors.messages.operator import LoadsReply, XdsClientsReply
 from quaestor_actors.actors.messages.registry import RegistryChanged
 from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
 from quaestor_actors.actors.messages.view import LoadView, LocationView
-from quaestor_actors.adapters.balancing.balancer import Balancer, BalancerServing, Notice
+from quaestor_actors.adapters.balancing.balancer import Balancer, BalancerServing, LocationStatus, Notice
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.core.balancing.live_view import LocationOffered, LocationWithheld
 from quaestor_actors.core.location import Registration, join_address
@@ -124,13 +124,8 @@ class BalancerActor(ProcessActor):
             self._balancer.change_registrations(added=added, removed=parts[0].removed)
 
     def _loads(self, request: ListLoads) -> tuple[LoadView, ...]:
-        return tuple(
-            LoadView(
-                service=location.service_name, address=location.address, standing=each.standing.value, load=each.load
-            )
-            for each in self._balancer.status().locations
-            if (location := each.registration.location).address in request.addresses
-        )
+        locations = self._balancer.status().locations
+        return tuple(_load_view(each) for each in locations if each.registration.location.address in request.addresses)
 
     def _list_xds_clients(self, request: ListXdsClients) -> None:
         """Add the clients of this balancer, and ask the next one; the last one answers."""
@@ -174,6 +169,22 @@ class BalancerActor(ProcessActor):
             news += self._xds.news(rejected, self.outside.clock())
         if news:
             self.send(self.parent, BalancerChanged(address=self._address, locations=tuple(news)))
+
+
+def _load_view(status: LocationStatus) -> LoadView:
+    location, report = status.registration.location, status.report
+    return LoadView(
+        service=location.service_name,
+        address=location.address,
+        standing=status.standing.value,
+        load=status.load,
+        scope=location.scope,
+        reason=status.reason,
+        requests=None if report is None else report.current_requests,
+        capacity=None if report is None else report.request_capacity,
+        started_requests=None if report is None else report.started_requests,
+        weight=status.weight,
+    )
 
 
 def _view(registration: Registration, state: str, detail: str) -> LocationView:

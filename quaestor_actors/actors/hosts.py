@@ -27,6 +27,7 @@ from quaestor_actors.actors.messages.hosts import (
     PassedOn,
     StartHosts,
 )
+from quaestor_actors.actors.messages.observer import ObservationReply, ObservationRequest, UsageReply, UsageRequest
 from quaestor_actors.actors.messages.operator import (
     CommandReply,
     LoadsReply,
@@ -52,6 +53,8 @@ RING_NAME = "hosts.events"
 _SINCE_VERSION_2 = {
     ConfigurationRequest: "takes no configuration from other hosts; run `quaestor apply` there",
     XdsClientsRequest: "serves no xDS",
+    ObservationRequest: "has no observer",
+    UsageRequest: "keeps no last hour",
 }
 """Requests that version 1 of the messages does not have, and what a host of such a version does, for people."""
 
@@ -97,7 +100,7 @@ class HostsActor(ProcessActor):
                 self._find(request, message.reply_to)
             case StatusReply() | CommandReply() | ScaleReply() | LoadsReply() | ConfigurationReply():
                 self._take_answer(message)
-            case EventsReply() | OutputReply() | Located() | XdsClientsReply():
+            case EventsReply() | OutputReply() | Located() | XdsClientsReply() | ObservationReply() | UsageReply():
                 self._take_answer(message)
             case Stop():
                 self.send(self.parent, Stopped(identity=self.identity))

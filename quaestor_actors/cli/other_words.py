@@ -66,7 +66,10 @@ ANSWERS = {
         "validate verify lint test config conf configtest cat"
     ),
     "`quaestor top` watches the members": (
-        "monitor monit imonit sysmonit stats dstats htop dashboard dash profile metrics profile:mem profile:cpu"
+        "monitor monit imonit sysmonit stats dstats htop profile metrics profile:mem profile:cpu"
+    ),
+    "`quaestor api --page` prints a link to the page, and `quaestor top` watches the members in a terminal": (
+        "dashboard dash page web webui ui gui browser"
     ),
     "`quaestor status -w` goes on showing the members, and `quaestor events -f` each change": "watch follow listen",
     "`quaestor logs MEMBER` shows the output of a member": "log output less maintail stdout stderr head",

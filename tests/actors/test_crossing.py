@@ -19,6 +19,7 @@ from support.golden import expect_golden
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages import configuration as configuration_messages
+from quaestor_actors.actors.messages import observer as observer_messages
 from quaestor_actors.actors.messages import operator as operator_messages
 from quaestor_actors.actors.messages import records as records_messages
 from quaestor_actors.actors.messages import status as status_messages
@@ -59,6 +60,10 @@ BETWEEN_HOSTS = (
     records_messages.OutputReply,
     configuration_messages.ConfigurationRequest,
     configuration_messages.ConfigurationReply,
+    observer_messages.ObservationRequest,
+    observer_messages.ObservationReply,
+    observer_messages.UsageRequest,
+    observer_messages.UsageReply,
     user_actor_messages.FindHere,
     user_actor_messages.Located,
     user_actor_messages.Letter,

@@ -23,7 +23,8 @@ def test__fault_in_an_operation__is_answered_and_goes_on_to_the_log(monkeypatch:
 
     monkeypatch.setattr(reading, "peers_list", broken)
     identity = Identity(cluster="test", name="api", incarnation=1)
-    start = StartApi(identity=identity, spec=ApiSpec(port=1), directory=Path("/nowhere"), hosts=("",))
+    nowhere = Path("/nowhere")
+    start = StartApi(identity=identity, spec=ApiSpec(port=1), directory=nowhere, log_directory=nowhere, hosts=("",))
     app = application(start, tokens=lambda: [token_of("bot", "the token of a bot", Permission.READ)], names=["here"])
     headers = [(b"host", b"here"), (b"authorization", b"Bearer the token of a bot")]
     scope = {"type": "http", "method": "GET", "path": "/v1/peers", "query_string": b"", "headers": headers}

@@ -23,6 +23,7 @@ VALUES: dict[str, dict[str, Any]] = {
     "/v1/scale": {"agent": "Sleeper", "count": 3, "wait": 30},
     "/v1/start": {"select": "all", "wait": 30},
     "/v1/stop": {"select": "Sleeper/2"},
+    "/v1/usage": {"select": "Sleeper/2"},
 }
 """The values that an operation needs, by its path."""
 

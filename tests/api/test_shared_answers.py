@@ -24,6 +24,7 @@ async def _nobody_leaves() -> bool:
 def asked(*selectors: str) -> Asked:
     return Asked(
         directory=Path("/nowhere"),
+        hosts=("",),
         token=token_of("test", "a token", Permission.READ),
         selectors=selectors,
         values={},

@@ -105,7 +105,7 @@ def test__compact__documents_can_be_concatenated() -> None:
     assert list(yaml.safe_load_all(two)) == [json.loads(rendered(listing, Form.JSON))] * 2
 
 
-OF_THE_API = {"change", "logs"}
+OF_THE_API = {"overview", "usage", "change", "logs"}
 """Documents that no command prints."""
 
 

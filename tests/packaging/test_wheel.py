@@ -63,6 +63,14 @@ def test__installed_package__is_the_wheel_s(installed: Path, tmp_path: Path) -> 
 
 
 @pytest.mark.long
+def test__installed_wheel__has_every_file_of_the_page(installed: Path) -> None:
+    page = next(installed.parent.glob("lib/python*/site-packages/quaestor_actors/cli/page"))
+    assert {each.name for each in page.iterdir()} == {
+        each.name for each in (ROOT / "quaestor_actors/cli/page").iterdir()
+    }
+
+
+@pytest.mark.long
 def test__installed_wheel__runs_the_sample(launcher: subprocess.Popen[str]) -> None:
     with discovery(BALANCER_PORT) as client:
 

@@ -88,6 +88,7 @@ def make_hosts(
     addresses: Sequence[str] = ("127.0.0.1", "127.0.0.2", "127.0.0.3"),
     agents: str = SLEEPERS,
     cluster_extra: str = "",
+    name: str = "many",
 ) -> list[HostCluster]:
     """Return hosts a1, a2 and so on, configured but not started."""
     cookie = directory / "cookie"
@@ -95,13 +96,13 @@ def make_hosts(
     cookie.write_bytes(os.urandom(32))
     port = free_port()
     names = {f"a{number}": address for number, address in enumerate(addresses, start=1)}
-    lines = [f"  {name}: {{address: {address}, adminPort: {port}}}" for name, address in names.items()]
+    lines = [f"  {each}: {{address: {address}, adminPort: {port}}}" for each, address in names.items()]
     extra = "\n".join([f"cookieFile: {cookie}", "hosts:", *lines, cluster_extra])
     made = []
-    for name, address in names.items():
-        (directory / name).mkdir()
+    for each, address in names.items():
+        (directory / each).mkdir()
         host = HostCluster(
-            directory=directory / name, worker_ports=(), balancer_port=0, name="many", host=name, address=address
+            directory=directory / each, worker_ports=(), balancer_port=0, name=name, host=each, address=address
         )
         host.write(agents, cluster_extra=extra)
         made.append(host)

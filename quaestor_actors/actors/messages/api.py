@@ -17,5 +17,6 @@ class StartApi:
     spec: ApiSpec
     directory: Path
     """The cluster's runtime directory."""
+    log_directory: Path
     hosts: tuple[str, ...]
     """The names of the cluster's hosts; one empty name on one machine."""

@@ -62,7 +62,7 @@ class HostsReply(Crossing):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PassedOn:
-    """From the root to the hosts actor: a request that the root has got."""
+    """From the root to the hosts actor, or to the observer: a request that the root has got."""
 
     request: Any
     reply_to: ActorAddress

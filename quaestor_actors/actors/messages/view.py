@@ -5,10 +5,12 @@ Times are seconds since the epoch, as other processes read them.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.core.location import join_address
 
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:
@@ -125,6 +127,16 @@ class LoadView(Crossing):
     """`pending`, `offered` or `withheld`."""
     load: float | None
     """The load by which the balancer ranks it: 0 is idle, 1 is full; None: the balancer does not offer it."""
+    scope: str = ""
+    reason: str = ""
+    """Why it has this standing."""
+    requests: int | None = None
+    """Those that run now, by its last report; None: there is no report."""
+    capacity: int | None = None
+    started_requests: int | None = None
+    """Since its start; None: it does not count them."""
+    weight: float | None = None
+    """Its part of the calls, compared with the other locations; None: the balancer does not offer it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -338,6 +350,16 @@ def _of_second(member: Member, second: Member) -> str:
     if second.incarnation < member.incarnation:
         return f"its former process{where} is {second.state.value}"
     return f"its successor{where} is {second.state.value}"
+
+
+def loads_of_members(members: Iterable[MemberView], loads: Iterable[LoadView]) -> dict[str, float]:
+    """Return the loads of a host's members by name. A server with several services is as busy as its busiest one."""
+    highest: dict[str, float] = {}
+    for each in loads:
+        if each.load is not None:
+            highest[each.address] = max(each.load, highest.get(each.address, 0.0))
+    addresses = ((each.member, join_address(each.host, each.port)) for each in members if highest and each.port)
+    return {name: highest[address] for name, address in addresses if address in highest}
 
 
 def of_child(child: Child, *, parent: str, since: float) -> ActorView:

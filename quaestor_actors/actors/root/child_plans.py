@@ -372,7 +372,8 @@ class ChildPlans:
                 raise RuntimeError("the API is served only where that is configured")
             identity, directory = self._identity(API, incarnation), self._start.state_directory.parent
             hosts = tuple(host.name for host in self.spec.hosts) or ("",)
-            return StartApi(identity=identity, spec=self.spec.api, directory=directory, hosts=hosts)
+            logs = self._start.log_directory
+            return StartApi(identity=identity, spec=self.spec.api, directory=directory, log_directory=logs, hosts=hosts)
 
         return self._plan(API, ApiActor, rank=0, first=first)
 

@@ -41,6 +41,7 @@ from quaestor_actors.actors.messages.launcher import (
     Scaled,
     StartRoot,
 )
+from quaestor_actors.actors.messages.observer import ObservationReply, ObservationRequest, UsageReply, UsageRequest
 from quaestor_actors.actors.messages.operator import (
     CommandReply,
     CommandRequest,
@@ -148,7 +149,7 @@ class RootSupervisor(ProcessActor):
         self._has_changed = False
         """Something has changed that the launcher, the coordinator or the registry may have to know."""
 
-    def receive(self, message: Any, sender: ActorAddress) -> None:  # noqa: C901, PLR0912 - a table
+    def receive(self, message: Any, sender: ActorAddress) -> None:  # noqa: C901, PLR0912, PLR0915 - a table
         """Handle messages of the launcher, of operators and of children."""
         match message:
             case StartRoot():
@@ -193,6 +194,8 @@ class RootSupervisor(ProcessActor):
                 self._forward(message, sender)
             case HostsRequest() | EventsRequest() | OutputRequest():
                 self._ask_hosts(message, sender)
+            case ObservationRequest() | UsageRequest():
+                self._ask_observer(message, sender)
             case HostsChanged():
                 self._notify(Changed(hosts=message.hosts))
             case Stop():
@@ -387,6 +390,15 @@ class RootSupervisor(ProcessActor):
             self.send(hosts, PassedOn(request=request, reply_to=sender))
         elif isinstance(request, HostsRequest):
             self.send(sender, HostsReply(request_id=request.request_id))
+
+    def _ask_observer(self, request: ObservationRequest | UsageRequest, sender: ActorAddress) -> None:
+        if (api := self._children.address(API)) is not None:
+            self.send(api, PassedOn(request=request, reply_to=sender))
+        elif isinstance(request, UsageRequest):
+            refusal = f"{self._spec.host} keeps no last hour, because its API does not run"
+            self.send(sender, UsageReply(request_id=request.request_id, refusal=refusal))
+        else:
+            self.send(sender, ObservationReply(request_id=request.request_id))
 
     # Changes while running
 

@@ -108,6 +108,8 @@ class LocationStatus:
     handed_out: int
     """The number of hand-outs that its report does not include yet."""
     report_age_s: float | None
+    weight: float | None = None
+    """Its weight for clients of xDS. Without xDS its request capacity, which divides its load. None: not offered."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -217,7 +219,7 @@ class Balancer:
             port=self._port,
             state=self._engine.frontend.state,
             requests_answered=self._engine.frontend.requests_answered,
-            locations=tuple(_location_status(entry, now=now) for entry in entries),
+            locations=tuple(_location_status(entry, self._engine.xds, now=now) for entry in entries),
         )
 
 
@@ -509,7 +511,7 @@ def _services_of(event: Event, before: LiveView, after: LiveView) -> set[tuple[s
     return {(location.scope, location.service_name) for location in locations}
 
 
-def _location_status(entry: LiveEntry, *, now: float) -> LocationStatus:
+def _location_status(entry: LiveEntry, xds: ControlPlane | None, *, now: float) -> LocationStatus:
     candidate = entry.candidate or entry.busy_candidate
     return LocationStatus(
         registration=entry.registration,
@@ -519,7 +521,14 @@ def _location_status(entry: LiveEntry, *, now: float) -> LocationStatus:
         load=_load_of(entry),
         handed_out=0 if candidate is None else candidate.handed_out,
         report_age_s=None if entry.reported_at is None else now - entry.reported_at,
+        weight=_weight_of(entry, xds),
     )
+
+
+def _weight_of(entry: LiveEntry, xds: ControlPlane | None) -> float | None:
+    if entry.candidate is None or not entry.is_offered:
+        return None
+    return entry.candidate.report.request_capacity if xds is None else xds.weight_of(entry.registration.location)
 
 
 def _load_of(entry: LiveEntry) -> float | None:

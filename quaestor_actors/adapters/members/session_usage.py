@@ -142,8 +142,8 @@ def _processes() -> Iterator[_Process]:
         try:
             # The command name in parentheses may itself hold spaces and parentheses.
             fields = proc_stat.read(f"/proc/{entry.name}/stat").rpartition(b")")[2].split()
-        except (FileNotFoundError, ProcessLookupError):
-            # It has just ended.
+        except (FileNotFoundError, ProcessLookupError, PermissionError):
+            # It has just ended, or it is another user's and /proc is mounted with hidepid=noaccess.
             continue
         yield _Process(
             pid=int(entry.name),

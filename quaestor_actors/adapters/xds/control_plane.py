@@ -42,7 +42,7 @@ _Service = tuple[str, str]
 
 
 class ControlPlane:
-    """Serves xDS. Call all methods on the loop, except `clients`."""
+    """Serves xDS. Call all methods on the loop, except `clients` and `weight_of`."""
 
     def __init__(
         self,
@@ -113,6 +113,10 @@ class ControlPlane:
     def clients(self) -> tuple[XdsClient, ...]:
         """Return the connected clients. Thread-safe."""
         return self._streams.clients()
+
+    def weight_of(self, location: Location) -> float | None:
+        """Return the weight that clients get for a member; None: it has never reported a load. Thread-safe."""
+        return self._weights.of(location)
 
     def complete(self) -> None:
         """Begin to tell clients where services are: now all of them are known.

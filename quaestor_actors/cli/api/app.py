@@ -23,6 +23,8 @@ from quaestor_actors.cli.api.guards import Guard, token_of_request
 from quaestor_actors.cli.api.openapi import OPERATIONS as DESCRIPTION
 from quaestor_actors.cli.api.operating import OPERATIONS as OPERATING
 from quaestor_actors.cli.api.operations import Asked, Operation, text
+from quaestor_actors.cli.api.overview import OPERATIONS as OVERVIEW
+from quaestor_actors.cli.api.page import page_routes
 from quaestor_actors.cli.api.reading import OPERATIONS as READING
 from quaestor_actors.cli.api.streams import OPERATIONS as STREAMS
 from quaestor_actors.cli.remarks import collected_remarks
@@ -30,7 +32,7 @@ from quaestor_actors.core.hosts.near_names import nearest
 from quaestor_actors.core.operator.api_access import ApiToken, Permission, allowed_selectors
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, QuaestorError
 
-OPERATIONS: tuple[Operation, ...] = (*READING, *OPERATING, *STREAMS, *DESCRIPTION)
+OPERATIONS: tuple[Operation, ...] = (*READING, *OPERATING, *STREAMS, *OVERVIEW, *DESCRIPTION)
 
 Tokens = Callable[[], Iterable[ApiToken]]
 
@@ -48,7 +50,7 @@ def application(start: StartApi, *, tokens: Tokens, names: Sequence[str]) -> Sta
         for each in OPERATIONS
     ]
     return Starlette(
-        routes=[*routes, Mount("/", _elsewhere)],
+        routes=[*routes, *page_routes(), Mount("/", _elsewhere)],
         middleware=[Middleware(Guard, names=names)],
         exception_handlers={
             HTTPException: _refused,
@@ -67,6 +69,7 @@ async def _answer(operation: Operation, start: StartApi, tokens: Tokens, request
     selectors = _selectors(operation, token, given, start.hosts)
     asked = Asked(
         directory=start.directory,
+        hosts=start.hosts,
         token=token,
         selectors=selectors,
         values=_values(operation, given),

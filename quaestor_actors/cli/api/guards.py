@@ -31,24 +31,26 @@ class Guard:
         if scope["type"] != "http":
             return
         headers = Headers(scope=scope)
-        refusal = self._refusal(headers)
+        refusal = self._refusal(headers, is_page=(scope["method"], scope["path"]) == ("GET", "/"))
         if refusal is not None:
             status, why = refusal
             await json_response({"error": why}, status)(scope, receive, send)
             return
         await self._app(scope, _limited(receive), send)
 
-    def _refusal(self, headers: Headers) -> tuple[int, str] | None:
+    def _refusal(self, headers: Headers, *, is_page: bool) -> tuple[int, str] | None:
         host = headers.get("host", "")
         if not self._is_own(host):
             # A foreign page may have pointed its own name at this server.
             return 421, f"{host!r} is no name of this server; set it in hostNames of api"
         origin = headers.get("origin")
-        if headers.get("sec-fetch-site", "none") not in _SAME or origin not in {
+        is_own = headers.get("sec-fetch-site", "none") in _SAME and origin in {
             None,
             f"http://{host}",
             f"https://{host}",
-        }:
+        }
+        # A link in a chat or a wiki leads to the page. Its file has no data, and no address makes it change anything.
+        if not is_own and not is_page:
             return 403, "a page of another site must not use this API"
         length = headers.get("content-length", "0")
         if not length.isdecimal() or int(length) > LARGEST_BODY:

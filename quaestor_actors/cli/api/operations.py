@@ -34,6 +34,8 @@ class Asked:
 
     directory: Path
     """The cluster's runtime directory."""
+    hosts: tuple[str, ...]
+    """The names of the cluster's hosts; one empty name on one machine."""
     token: ApiToken
     selectors: tuple[str, ...]
     """The members or agents that it is about; none: all. A client whose token is limited never asks for others."""
@@ -74,7 +76,7 @@ class Operation:
     statuses: Sequence[tuple[int, str]] = ((200, "The document."),)
     """The HTTP status codes of answers with a document, and their meanings; those of errors are the same everywhere."""
     is_for_all: bool = False
-    """It shows nothing of the cluster, so a limited token may use it, too."""
+    """It shows nothing of other agents than those of the token, so a limited token may use it, too."""
 
 
 def text(value: Any) -> str:

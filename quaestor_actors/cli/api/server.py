@@ -11,14 +11,17 @@ from typing import Any
 
 import h11
 import uvicorn
+from starlette.concurrency import run_in_threadpool
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from quaestor_actors.actors.messages.api import StartApi
+from quaestor_actors.actors.messages.observer import Surroundings
 from quaestor_actors.adapters.connections.tls import server_context
 from quaestor_actors.adapters.machine.file_watch import Signature, signature_of
 from quaestor_actors.adapters.machine.user_name import user_name
 from quaestor_actors.cli.api.app import application
 from quaestor_actors.cli.asking.hosts import Way, ask_through
+from quaestor_actors.cli.asking.observations import surroundings_in
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.operator.api_access import ApiToken, Permission, own_token, token_of, tokens_in
 from quaestor_actors.core.spec import ApiSpec
@@ -39,7 +42,7 @@ _log = logging.getLogger("api")
 
 
 class ApiServer:
-    """Answers programs over HTTP. `start` and `stop` run on the loop."""
+    """Answers programs over HTTP. Its coroutines run on the loop."""
 
     def __init__(self, start: StartApi, *, ask: Way) -> None:
         """Listen on nothing yet.
@@ -50,6 +53,7 @@ class ApiServer:
         """
         spec = self._spec = start.spec
         self.url = spec.url
+        self._directory = start.directory
         self._own = token_of(user_name(), own_token(settings.current().cookie), Permission.OPERATE)
         self._tokens: tuple[ApiToken, ...] = ()
         self._read_as: Signature = ("", 0, 0, 0)
@@ -95,6 +99,10 @@ class ApiServer:
         """Answer no more requests."""
         if self._server is not None:
             await self._server.end()
+
+    async def surroundings(self) -> Surroundings:
+        """Return the facts about this host that its tree does not know."""
+        return await run_in_threadpool(surroundings_in, self._directory)
 
     def _valid_tokens(self) -> tuple[ApiToken, ...]:
         """Return the tokens, and read their file again after it has changed. An unusable file opens no door."""

@@ -47,6 +47,7 @@ _AT_ONCE = 65536
 _RETRY_MS = 1000
 """A browser comes back after this time, instead of some seconds."""
 _PROGRAMS, _BROWSERS = "application/x-ndjson", "text/event-stream"
+STREAM_TYPES = (_PROGRAMS, _BROWSERS)
 _HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
 """The second one keeps nginx from collecting the stream: https://nginx.org/en/docs/http/ngx_http_proxy_module.html"""
 
@@ -92,7 +93,7 @@ async def events(asked: Asked) -> Any:
     count = min(count, MOST_EVENTS)
     if asked.values["follow"]:
         known = _place(asked, received_events)
-        return await _stream(asked, _followed_events(asked, period, count, known))
+        return await stream(asked, _followed_events(asked, period, count, known))
     source = await run_in_threadpool(events_in, asked.directory, asked.selectors)
     found = await run_in_threadpool(_newest, source, period, count)
     return document_of(host_events_listing(found, cluster=asked.directory.name))
@@ -159,7 +160,7 @@ async def logs(asked: Asked) -> Response:
     if count is None:
         count = usual_count(asked.selectors, period)
     known = _place(asked, _positions) if asked.values["follow"] else None
-    return await _stream(asked, _output(asked, period, count, known))
+    return await stream(asked, _output(asked, period, count, known))
 
 
 async def _output(
@@ -285,7 +286,7 @@ def _place(asked: Asked, read: Callable[[str], T]) -> T | None:
         raise HTTPException(400, f"Last-Event-ID: {error}") from error
 
 
-async def _stream(asked: Asked, pieces: AsyncGenerator[Piece, None]) -> Response:
+async def stream(asked: Asked, pieces: AsyncGenerator[Piece, None]) -> Response:
     """Send a stream in the form that the client wants.
 
     Raises:
@@ -345,6 +346,13 @@ def _count(value: Any) -> int:
     return int(value)
 
 
+FOLLOW = Parameter(
+    name="follow",
+    description="Then send what comes, until the client closes the connection.",
+    schema={"type": "boolean"},
+    read=truth,
+    default=False,
+)
 _TIMES = (
     Parameter(
         name="since",
@@ -355,13 +363,7 @@ _TIMES = (
     Parameter(
         name="until", description="Nothing later; in the same forms.", schema={"type": "string"}, read=typed_moment
     ),
-    Parameter(
-        name="follow",
-        description="Then send what comes, until the client closes the connection.",
-        schema={"type": "boolean"},
-        read=truth,
-        default=False,
-    ),
+    FOLLOW,
 )
 
 OPERATIONS = (
@@ -382,7 +384,7 @@ OPERATIONS = (
             *_TIMES,
         ),
         schema="events",
-        media_types=(JSON, _PROGRAMS, _BROWSERS),
+        media_types=(JSON, *STREAM_TYPES),
     ),
     Operation(
         method="GET",
@@ -401,6 +403,6 @@ OPERATIONS = (
             *_TIMES,
         ),
         schema="logs",
-        media_types=(_PROGRAMS, _BROWSERS),
+        media_types=STREAM_TYPES,
     ),
 )

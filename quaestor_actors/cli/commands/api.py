@@ -1,4 +1,4 @@
-"""`quaestor api`: where the HTTP API of a running cluster is, and the token of its user."""
+"""`quaestor api`: where the HTTP API and the page of a running cluster are, and the token of its user."""
 
 from __future__ import annotations
 
@@ -13,17 +13,25 @@ from quaestor_actors.system.network.running_clusters import cookie_of, record_of
 
 @click.command()
 @click.option("--token", "is_token", is_flag=True, help="Print the token that may do everything, as this command may.")
+@click.option("--page", "is_page", is_flag=True, help="Print a link to the page that signs in with this token.")
 @cluster_option
-def api(name: str | None, *, is_token: bool) -> None:
-    """Print the address of the HTTP API, for scripts.
+def api(name: str | None, *, is_token: bool, is_page: bool) -> None:
+    """Print the address of the HTTP API and of its page.
 
     Users who can run commands need no token of their own: --token prints one. It is the same on all hosts of a cluster,
     and changes with the cluster's cookie.
 
-    Example: quaestor api --token
+    Example: quaestor api --page
     """
+    if is_token and is_page:
+        raise click.UsageError("the link of --page has the token in it: choose one of --page and --token")
     directory = running_cluster(name)
     url = fetch_here_in(directory).tree.api_url
     if url is None:
         raise ConflictError(f"the cluster {directory.name!r} has no API: add `api: {{port: 5180}}` to clusterConfig")
-    click.echo(own_token(cookie_of(directory, record_of(directory))) if is_token else url)
+    if is_token or is_page:
+        token = own_token(cookie_of(directory, record_of(directory)))
+        # A browser sends no server the part after the `#`.
+        click.echo(f"{url}/#token={token}" if is_page else token)
+    else:
+        click.echo(url)

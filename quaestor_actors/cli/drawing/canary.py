@@ -6,11 +6,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView
+from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView, loads_of_members
 from quaestor_actors.cli.drawing.listing import Column, Tier, table_lines
 from quaestor_actors.cli.drawing.status import members_in_order
 from quaestor_actors.cli.drawing.text import NOTHING
-from quaestor_actors.cli.drawing.top import decimal, load_of, loads_by_address
+from quaestor_actors.cli.drawing.top import decimal
 from quaestor_actors.core.agent.rolling import CHANGED
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.selector import named
@@ -48,7 +48,7 @@ class _Count:
 
 
 def sides(
-    trees: Mapping[str, TreeView], events: Mapping[str, Sequence[Event]], loads: Mapping[str, Iterable[LoadView]]
+    trees: Mapping[str, TreeView], events: Mapping[str, Sequence[Event]], loads: Mapping[str, Sequence[LoadView]]
 ) -> list[Side]:
     """Return both sides of each agent that the canary changes, the last good configuration first.
 
@@ -57,9 +57,8 @@ def sides(
         events: since the canary began, by host, the oldest first.
         loads: known to the balancer of each host, by host.
     """
-    busy = loads_by_address(loads)
     return [
-        _side(tree, agent.agent, host, events.get(host, ()), busy, is_canary=is_canary)
+        _side(tree, agent.agent, host, events.get(host, ()), loads.get(host, ()), is_canary=is_canary)
         for host, tree in trees.items()
         if tree.change is not None and tree.change.canary
         for agent in tree.agents
@@ -73,14 +72,14 @@ def _side(
     agent: str,
     host: str,
     events: Sequence[Event],
-    loads: Mapping[tuple[str, str], float],
+    loads: Sequence[LoadView],
     *,
     is_canary: bool,
 ) -> Side:
     assert tree.change is not None  # noqa: S101 - a canary runs
     members = [each for each in members_in_order(tree) if _agent_of(each) == agent and each.is_changed == is_canary]
     counts = [_count(each, events) for each in members]
-    known = [load for each in members if (load := load_of(each, host, loads)) is not None]
+    known = list(loads_of_members(members, loads).values())
     return Side(
         agent=agent,
         host=host,

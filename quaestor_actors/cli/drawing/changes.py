@@ -37,16 +37,17 @@ def change_lines(
     """
     there = "there " if is_elsewhere else ""
     if change is not None and change.result in ON_TRIAL and change.former is not None:
-        return [_trial(change, agents, now, there), *_refusal(refused)]
+        return [_trial(change, agents, now, there), *refusal_lines(refused)]
     if change is not None and change.result == "paused":
         back = f"{there}`{quaestor('abort')}` brings back {change.former}"
-        return [f"{change.differs}; correct the files, or {back}", *_refusal(refused)]
+        return [f"{change.differs}; correct the files, or {back}", *refusal_lines(refused)]
     if refused or change is None or not change.differs:
-        return _refusal(refused)
+        return refusal_lines(refused)
     return [f"{change.differs}; {there}`{quaestor('apply')}` tries the files as they are"]
 
 
-def _refusal(refused: Sequence[str]) -> list[str]:
+def refusal_lines(refused: Sequence[str]) -> list[str]:
+    """Return a line on the first fault of the changed files; none if they have none."""
     if not refused:
         return []
     first, *others = refused

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from quaestor_actors.actors.messages.view import AgentView, MemberView
 from quaestor_actors.cli.advice import quaestor
 from quaestor_actors.cli.drawing.folding import cause
@@ -22,7 +24,9 @@ def why(one: MemberView, agent: AgentView | None) -> str:
     return one.reason
 
 
-def what_next(one: MemberView, agent: AgentView, now: float, *, host: str = "") -> str:
+def what_next(
+    one: MemberView, agent: AgentView, now: float, *, host: str = "", when: Callable[[float], str] | None = None
+) -> str:
     """Return what happens next to a member if the operator does nothing, and when.
 
     Args:
@@ -30,8 +34,10 @@ def what_next(one: MemberView, agent: AgentView, now: float, *, host: str = "") 
         agent: its agent.
         now: seconds since the epoch.
         host: of the member, if the cluster has several hosts.
+        when: returns the words for a time; None: they say how soon it is.
     """
-    due = NOTHING if one.deadline is None else _due_in(one.deadline - now)
+    when = when or (lambda at: _due_in(at - now))
+    due = NOTHING if one.deadline is None else when(one.deadline)
     match one.state:
         case "pending" if agent.waits_for:
             return f"starts when its agent no longer waits for {', '.join(agent.waits_for)}"
@@ -50,7 +56,7 @@ def what_next(one: MemberView, agent: AgentView, now: float, *, host: str = "") 
         case "drained" | "stopped" | "failed":
             return _at_rest(one, host)
         case _:
-            return _recycling(one, now)
+            return _recycling(one, when)
 
 
 def advice(one: MemberView, agent: AgentView, now: float, *, host: str = "") -> list[str]:
@@ -83,12 +89,12 @@ def _at_rest(one: MemberView, host: str) -> str:
     return f"{first}nothing, until you put it back: {start}"
 
 
-def _recycling(one: MemberView, now: float) -> str:
+def _recycling(one: MemberView, when: Callable[[float], str]) -> str:
     if one.due is not None:
         return f"replaced as soon as it is idle: {one.due}"
     if one.recycle_at is None:
         return "nothing"
-    return f"replaced because of its age {_due_in(one.recycle_at - now)}, as soon as it is idle"
+    return f"replaced because of its age {when(one.recycle_at)}, as soon as it is idle"
 
 
 def _due_in(seconds: float) -> str:

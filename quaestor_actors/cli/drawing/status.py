@@ -32,7 +32,7 @@ from quaestor_actors.cli.drawing.listing import (
     state_column,
 )
 from quaestor_actors.cli.drawing.next_step import LATELY_S, why
-from quaestor_actors.cli.drawing.text import age, moment, number, words
+from quaestor_actors.cli.drawing.text import age, moment, moment_or_none, number, words
 from quaestor_actors.cli.drawing.troubles import Trouble, by_weight, troubles_of
 from quaestor_actors.core.hosts.selector import by_number, choose, expanded, named, on_host, split
 from quaestor_actors.core.operator.remedies import store_remedy
@@ -261,9 +261,9 @@ def _head(status: ClusterStatus) -> tuple[str, ...]:
     balancer = f", balancer on {tree.balancer_address}" if tree.balancer_address else ""
     lines = [f"{status.title}: {members}{balancer}{_registry_summary(tree.registry)}"]
     if status.launcher_pid is None:
-        lines.append(f"its launcher was killed; everything runs on, and `{status.launch_command}` takes over")
+        lines.append(killed_launcher_line(status.launch_command))
     lines += change_lines(tree.change, tree.agents, status.now, status.refused)
-    return (*lines, *_tree_lines(tree, status.now), *_unclaimed_lines(tree.coordination))
+    return (*lines, *tree_lines(tree, status.now), *unclaimed_lines(tree.coordination))
 
 
 def _head_of_hosts(status: ClusterStatus) -> tuple[str, ...]:
@@ -288,8 +288,13 @@ def _head_of_hosts(status: ClusterStatus) -> tuple[str, ...]:
             is_elsewhere = host.name != status.own_host
             refused = () if is_elsewhere else status.refused
             found = change_lines(host.tree.change, host.tree.agents, status.now, refused, is_elsewhere=is_elsewhere)
-            lines += [f"{host.name}: {line}" for line in (*found, *_tree_lines(host.tree, status.now))]
-    return (*lines, *_unclaimed_lines(_coordination(status)))
+            lines += [f"{host.name}: {line}" for line in (*found, *tree_lines(host.tree, status.now))]
+    return (*lines, *unclaimed_lines(_coordination(status)))
+
+
+def killed_launcher_line(launch_command: str) -> str:
+    """Return the line for a tree that has lost its launcher."""
+    return f"its launcher was killed; everything runs on, and `{launch_command}` takes over"
 
 
 def members_summary(states: Iterable[str]) -> str:
@@ -306,7 +311,7 @@ def _failed_summary(members: Iterable[MemberView], now: float) -> str:
     return f", {count} failed lately ({MARK})" if count else ""
 
 
-def _tree_lines(tree: TreeView, now: float) -> list[str]:
+def tree_lines(tree: TreeView, now: float) -> list[str]:
     """Return a line for each part of a host's tree that needs attention."""
     coordination = tree.coordination
     trouble = "" if coordination is None else coordination.trouble
@@ -391,7 +396,7 @@ def _coordination(status: ClusterStatus) -> CoordinationView | None:
     return min(known, key=lambda view: (bool(view.trouble), not view.coordinator), default=None)
 
 
-def _unclaimed_lines(view: CoordinationView | None) -> list[str]:
+def unclaimed_lines(view: CoordinationView | None) -> list[str]:
     """Return a line for each floating member that runs nowhere."""
     if view is None:
         return []
@@ -556,10 +561,10 @@ def host_document(host: HostView, now: float) -> dict[str, Any]:
 def member_document(member: MemberView, now: float) -> dict[str, Any]:
     """Return a member as plain data."""
     times = {
-        "deadline": _moment_or_none(member.deadline),
-        "recycle_at": _moment_or_none(member.recycle_at),
-        "failed_at": _moment_or_none(member.failed_at),
-        "failing_since": _moment_or_none(member.failing_since),
+        "deadline": moment_or_none(member.deadline),
+        "recycle_at": moment_or_none(member.recycle_at),
+        "failed_at": moment_or_none(member.failed_at),
+        "failing_since": moment_or_none(member.failing_since),
     }
     # As `asdict`, which takes ten times as long: it looks for records within the values.
     values = {name: getattr(member, name) for name in _OF_MEMBER}
@@ -571,16 +576,12 @@ def agent_document(agent: AgentView) -> dict[str, Any]:
     return {
         **asdict(agent),
         "recent_restarts": [moment(at) for at in agent.recent_restarts],
-        "settles_at": _moment_or_none(agent.settles_at),
+        "settles_at": moment_or_none(agent.settles_at),
     }
 
 
 def _coordination_document(view: CoordinationView | None) -> dict[str, Any]:
     return {} if view is None else {"coordination": {**asdict(view), "since": moment(view.since)}}
-
-
-def _moment_or_none(at: float | None) -> str | None:
-    return None if at is None else moment(at)
 
 
 def _with_times(document: dict[str, Any], now: float) -> dict[str, Any]:

@@ -92,6 +92,11 @@ def moment(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds")
 
 
+def moment_or_none(seconds: float | None) -> str | None:
+    """Return a time that may be missing as ISO 8601."""
+    return None if seconds is None else moment(seconds)
+
+
 def words(state: str) -> str:
     """Return the name of a state for people."""
     return state.replace("_", " ")

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass
 from enum import StrEnum
 from typing import Any
 
-from quaestor_actors.actors.messages.view import LoadView, MemberView
+from quaestor_actors.actors.messages.view import LoadView, MemberView, loads_of_members
 from quaestor_actors.adapters.members.session_usage import Usage
 from quaestor_actors.cli.drawing.folding import cause
 from quaestor_actors.cli.drawing.listing import Column, ShownList, Tier, document_of, since_column, state_column
@@ -20,7 +20,6 @@ from quaestor_actors.cli.drawing.status import (
     status_listing,
 )
 from quaestor_actors.cli.drawing.text import NOTHING, number
-from quaestor_actors.core.location import join_address
 
 _WORST_FIRST = (
     *("failed", "unknown", "backing_off", "degraded", "starting", "pending", "draining", "stopping"),
@@ -97,7 +96,8 @@ def top_listing(status: ClusterStatus, measured: Measured, order: SortBy = SortB
 
 
 def _rows(status: ClusterStatus, measured: Measured) -> list[TopRow]:
-    loads = loads_by_address(measured.loads)
+    trees = {host.name: host.tree for host in status.hosts if host.tree is not None} or {"": status.tree}
+    loads = {host: loads_of_members(tree.members, measured.loads.get(host, ())) for host, tree in trees.items()}
     if status.hosts:
         return [
             TopRow(
@@ -107,7 +107,7 @@ def _rows(status: ClusterStatus, measured: Measured) -> list[TopRow]:
                 since=one.since,
                 reason=one.reason,
                 **_usage(one.member, measured.usages if one.host.name == status.own_host else {}),
-                load=load_of(one.member, one.host.name, loads),
+                load=loads[one.host.name].get(one.member.member),
                 has_failed_lately=has_failed_lately(one.member, status.now),
             )
             for one in members_of_hosts(status.hosts)
@@ -120,7 +120,7 @@ def _rows(status: ClusterStatus, measured: Measured) -> list[TopRow]:
             since=member.since,
             reason=member.reason,
             **_usage(member, measured.usages),
-            load=load_of(member, "", loads),
+            load=loads[""].get(member.member),
             has_failed_lately=has_failed_lately(member, status.now),
         )
         for member in members_in_order(status.tree)
@@ -133,26 +133,6 @@ def _usage(member: MemberView, usages: Mapping[int, Usage]) -> dict[str, Any]:
         "cpu_percent": None if usage is None else usage.cpu_percent,
         "memory_bytes": None if usage is None else usage.memory_bytes,
     }
-
-
-def loads_by_address(loads: Mapping[str, Iterable[LoadView]]) -> dict[tuple[str, str], float]:
-    """Return the load by host and address; a server with several services is as busy as its busiest service.
-
-    Args:
-        loads: known to the balancer of each host, by host.
-    """
-    found: dict[tuple[str, str], float] = {}
-    for host, views in loads.items():
-        for view in views:
-            if view.load is not None:
-                place = host, view.address
-                found[place] = max(view.load, found.get(place, 0.0))
-    return found
-
-
-def load_of(member: MemberView, host: str, loads: Mapping[tuple[str, str], float]) -> float | None:
-    """Return the load of a member; None: the balancer does not offer it."""
-    return None if member.port is None else loads.get((host, join_address(member.host, member.port)))
 
 
 def _worst_first(row: TopRow) -> tuple[int, bool, float]:

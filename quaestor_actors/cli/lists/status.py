@@ -8,13 +8,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from quaestor_actors.adapters.machine.disk_faults import faults_of
 from quaestor_actors.cli.asking.hosts import hosts_of
 from quaestor_actors.cli.asking.peers import ask_shown
-from quaestor_actors.cli.asking.records import logs_in
+from quaestor_actors.cli.asking.records import disk_lines
 from quaestor_actors.cli.drawing.listing import ShownList, document_of
 from quaestor_actors.cli.drawing.status import ClusterStatus, status_listing
-from quaestor_actors.core.operator.remedies import DISK_REMEDY
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.system.network.running_clusters import left_beside
 
@@ -33,7 +31,7 @@ def status_list(directory: Path, shown: ClusterStatus, *, width: int | None = No
     notes, without_cluster = ((), []) if shown.selectors else _left_members()
     return replace(
         listing,
-        head=(*listing.head, *_disk_lines(directory), *lines, *notes, *compared),
+        head=(*listing.head, *disk_lines(directory), *lines, *notes, *compared),
         document=lambda: {
             **document_of(listing),
             "canary": canary,
@@ -56,12 +54,6 @@ def _canary(directory: Path, shown: ClusterStatus, width: int | None) -> tuple[t
         # It has just begun, or no agent has changed.
         return (), []
     return ("", *side_lines(found, None if width is None else width - 1)), side_documents(found)
-
-
-def _disk_lines(directory: Path) -> tuple[str, ...]:
-    """Return a line for each disk on which a cluster of this machine cannot write."""
-    faults = faults_of((directory, logs_in(directory)))
-    return tuple(f"{fault}; members may fail, and their output is lost; {DISK_REMEDY}" for fault in faults)
 
 
 def _groups() -> tuple[tuple[str, ...], list[dict[str, Any]]]:

@@ -1,0 +1,131 @@
+// The page's copy of the overview (docs/schemas/overview.json), and the judgements that all views share.
+
+import { byName, now, setClock } from "./text.js";
+
+/**
+ * @typedef {{member: string, agent: string, cluster_host: string, state: string, since: string, reason: string,
+ *   next: string, pid: number | null, address: string | null, restarts: number, failed_at: string | null,
+ *   last_failure: string, is_changed: boolean}} Member
+ * @typedef {{cpu_percent: number | null, memory_bytes: number | null, load: number | null}} Usage
+ * @typedef {{service: string, address: string, member: string, standing: string, reason: string, load: number | null,
+ *   requests: number | null, capacity: number | null, requests_per_s: number | null, weight: number | null}} Location
+ * @typedef {{number: number, result: string, reason: string, at: string, by: string, how: string,
+ *   former: number | null, canary: string, differs: string, agents: string[], affected: number, changed: number,
+ *   settles_at: string | null}} Change
+ * @typedef {{name: string, state: string, is_current: boolean, is_measured: boolean, cpu_percent: number | null,
+ *   memory_percent: number | null, change: Change | null}} Host
+ * @typedef {{severity: "error" | "warning" | "note", title: string, why: string, remedy: string, members: string[],
+ *   is_given_up: boolean, is_host: boolean}} Problem
+ * @typedef {{group: string, leader: string | null, member: string | null, since: string | null, why: string,
+ *   members: string[]}} Group
+ * @typedef {"bad" | "unknown" | "warn" | "busy" | "idle" | "ok"} Tone
+ */
+
+const LATELY_MS = 3600_000;
+const AT_REST = new Set(["stopped", "drained", "done"]);
+
+export const cluster = {
+  name: "",
+  /** The host whose API serves this page; empty on one machine. */
+  host: "",
+  token: { name: "", permission: "read", agents: /** @type {string[]} */ ([]) },
+  /** When the API last answered, if it does not answer now. */
+  awaySince: /** @type {number | null} */ (null),
+  hosts: /** @type {Host[]} */ ([]),
+  problems: /** @type {Problem[]} */ ([]),
+  groups: /** @type {Group[]} */ ([]),
+  members: /** @type {Map<string, Member>} */ (new Map()),
+  usage: /** @type {Map<string, Usage>} */ (new Map()),
+  locations: /** @type {Map<string, Location>} */ (new Map()),
+  /** The names of all members, in order. */
+  names: /** @type {string[]} */ ([]),
+  /** The problem of each member that has one. */
+  problemOf: /** @type {Map<string, Problem>} */ (new Map()),
+};
+
+/**
+ * Take in the whole overview, or its changes.
+ * @param {any} document
+ */
+export function take(document) {
+  setClock(document.now, document.utc_offset_s);
+  cluster.awaySince = null;
+  if (document.is_whole) Object.assign(cluster, { name: document.cluster, host: document.host, token: document.token });
+  for (const list of /** @type {const} */ (["hosts", "problems", "groups"]))
+    cluster[list] = document[list] ?? cluster[list];
+  for (const table of /** @type {const} */ (["members", "usage", "locations"])) {
+    if (document.is_whole) cluster[table].clear();
+    for (const [key, entry] of Object.entries(document[table] ?? {})) {
+      if (entry === null) cluster[table].delete(key);
+      else cluster[table].set(key, entry);
+    }
+  }
+  if (cluster.names.length !== cluster.members.size || cluster.names.some((name) => !cluster.members.has(name))) {
+    cluster.names = [...cluster.members.keys()].sort(byName);
+  }
+  cluster.problemOf = new Map(cluster.problems.flatMap((each) => each.members.map((name) => [name, each])));
+}
+
+/**
+ * Return all members that pass a test, with their names, in order.
+ * @param {(member: Member, name: string) => unknown} test
+ */
+export function membersWhere(test) {
+  return cluster.names
+    .map((name) => ({ name, member: /** @type {Member} */ (cluster.members.get(name)) }))
+    .filter(({ name, member }) => test(member, name));
+}
+
+/**
+ * Return how a member is doing. Each tone has one colour and one shape.
+ * @param {string} name
+ * @returns {Tone}
+ */
+export function toneOf(name) {
+  const member = cluster.members.get(name);
+  if (!member || member.state === "unknown") return "unknown";
+  if (cluster.problemOf.get(name)?.severity === "error") return "bad";
+  if (AT_REST.has(member.state)) return "idle";
+  if (member.failed_at && now() - Date.parse(member.failed_at) < LATELY_MS) return "warn";
+  return member.state === "serving" ? "ok" : "busy";
+}
+
+/**
+ * Return the last measurement of a member, unless its process has ended since then.
+ * @param {string} name
+ */
+export function usageOf(name) {
+  return cluster.members.get(name)?.pid ? cluster.usage.get(name) : undefined;
+}
+
+/** Return whether the token may change the cluster. */
+export function mayOperate() {
+  return cluster.token.permission === "operate";
+}
+
+/**
+ * Return the name of an agent on one host, as commands take it.
+ * @param {string} agent
+ * @param {string} host
+ */
+export function onHost(agent, host) {
+  return host ? `${agent}@${host}` : agent;
+}
+
+/**
+ * Return the sum of the numbers that are known; null: none is.
+ * @param {(number | null | undefined)[]} values
+ */
+export function sum(values) {
+  const known = values.filter((each) => typeof each === "number");
+  return known.length ? known.reduce((total, each) => total + each) : null;
+}
+
+/**
+ * Return their mean.
+ * @param {(number | null | undefined)[]} values
+ */
+export function mean(values) {
+  const total = sum(values);
+  return total === null ? null : total / values.filter((each) => typeof each === "number").length;
+}

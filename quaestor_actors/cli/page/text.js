@@ -1,0 +1,103 @@
+// Numbers, times and users' text, as people read them.
+
+export const NOTHING = "–";
+
+// Control characters, and invisible ones that turn the direction of a text or hide in a name.
+const UNSEEN = /(?![\t\n])[\p{Cc}\p{Cs}\u200b\u2028\u2029\u202a-\u202e\u2060\u2066-\u2069\ufeff]/gu;
+
+let clockAheadMs = 0;
+let utcOffsetS = 0;
+
+/**
+ * Return a text in which escapes replace control characters, as in the output of commands.
+ * @param {string} text
+ */
+export function printable(text) {
+  return text.replace(UNSEEN, (letter) => {
+    const code = letter.charCodeAt(0).toString(16);
+    return code.length <= 2 ? `\\x${code.padStart(2, "0")}` : `\\u${code}`;
+  });
+}
+
+/**
+ * Use the clock and the zone of the server from now on. Its logs and reasons have these times.
+ * @param {string} time
+ * @param {number} offsetS
+ */
+export function setClock(time, offsetS) {
+  clockAheadMs = Date.parse(time) - Date.now();
+  utcOffsetS = offsetS;
+}
+
+/** Return the server's time, in milliseconds since the epoch. */
+export function now() {
+  return Date.now() + clockAheadMs;
+}
+
+/**
+ * Return a time of day, with the date if it is not today.
+ * @param {string | number} time
+ */
+export function clockTime(time) {
+  const [local, today] = [new Date(time).getTime(), now()].map((ms) => new Date(ms + utcOffsetS * 1000).toISOString());
+  return local.slice(0, 10) === today.slice(0, 10)
+    ? local.slice(11, 19)
+    : `${local.slice(0, 10)} ${local.slice(11, 19)}`;
+}
+
+/** Return the name of the server's zone: `UTC+01:00`. */
+export function zone() {
+  const offset = new Date(Math.abs(utcOffsetS) * 1000).toISOString().slice(11, 16);
+  return utcOffsetS ? `UTC${utcOffsetS < 0 ? "−" : "+"}${offset}` : "UTC";
+}
+
+/**
+ * Return the time since a moment in one unit, so that it seldom changes.
+ * @param {string} since
+ */
+export function age(since) {
+  const seconds = Math.max(0, (now() - Date.parse(since)) / 1000);
+  if (seconds < 60) return `${Math.floor(seconds)} s`;
+  if (seconds < 2 * 3600) return `${Math.floor(seconds / 60)} min`;
+  return seconds < 2 * 86400 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86400)} d`;
+}
+
+const FORMATS = [0, 1, 2].map(
+  (digits) => new Intl.NumberFormat("en", { minimumFractionDigits: digits, maximumFractionDigits: digits }),
+);
+
+/**
+ * Return a number that may be missing, with up to two digits after the point.
+ * @param {number | null | undefined} value
+ */
+export function decimal(value, digits = 0) {
+  return value === null || value === undefined ? NOTHING : FORMATS[digits].format(value);
+}
+
+/**
+ * Return bytes as MiB. One unit for all keeps a column comparable.
+ * @param {number | null | undefined} bytes
+ */
+export function mebibytes(bytes) {
+  return decimal(bytes === null || bytes === undefined ? null : bytes / 2 ** 20, 1);
+}
+
+/**
+ * Return a number with its noun: `1 member`, `2 members`.
+ * @param {number} count
+ * @param {string} noun
+ */
+export function counted(count, noun) {
+  return `${decimal(count)} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+/**
+ * Return the name of a state for people.
+ * @param {string} state
+ */
+export function words(state) {
+  return state.replaceAll("_", " ");
+}
+
+/** Compare names so that `Worker/2` comes before `Worker/10`. */
+export const byName = new Intl.Collator("en", { numeric: true }).compare;

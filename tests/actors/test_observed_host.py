@@ -1,0 +1,97 @@
+"""A follower that applies the replies of an observer has the observer's tree, whenever it asks."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from quaestor_actors.actors.messages.observer import Measurement, ObservationReply, ObservationRequest, Surroundings
+from quaestor_actors.actors.messages.view import ActorView, MemberView, TreeView
+from quaestor_actors.actors.observed_host import ObservedHost, tree_after
+
+FIRST = ObservationRequest(request_id="")
+
+
+def member(number: int, pid: int = 1) -> MemberView:
+    return MemberView(
+        member=f"Worker/{number}",
+        state="serving",
+        reason="",
+        since=0,
+        pid=pid,
+        host="",
+        port=None,
+        restarts=0,
+        incarnation=1,
+    )
+
+
+def tree(*members: MemberView, **fields: object) -> TreeView:
+    return replace(TreeView(cluster="shop", actors=(), agents=(), members=members, balancer_address=None), **fields)
+
+
+def after(reply: ObservationReply | None) -> ObservationRequest:
+    assert reply is not None
+    return ObservationRequest(request_id="", observer=reply.observer, number=reply.number)
+
+
+def observed(*members: MemberView) -> tuple[ObservedHost, ObservationRequest]:
+    """Return a host, and the next request of a follower that knows all of it."""
+    host = ObservedHost("one")
+    host.take_tree(tree(*members))
+    return host, after(host.reply_to(FIRST))
+
+
+def test__request_before_the_first_tree__waits() -> None:
+    assert ObservedHost("one").reply_to(FIRST) is None
+
+
+def test__the_same_again__is_no_news() -> None:
+    host, request = observed(member(1))
+    supervisor = ActorView(name="agent/Worker", parent="root", state="running", reason="", since=1, pid=2, restarts=0)
+    host.take_tree(tree(member(1), actors=(supervisor,)))
+    host.take_members([member(1)], gone=["Worker/7"])
+    host.take_surroundings(Surroundings())
+    assert host.reply_to(request) is None
+
+
+def test__reply__has_only_the_parts_that_have_changed() -> None:
+    host, request = observed(member(1), member(2))
+    host.take_members([member(2, pid=9)])
+    reply = host.reply_to(request)
+    assert reply == ObservationReply(request_id="", observer="one", number=request.number + 1, members=(member(2, 9),))
+    measurement = Measurement(at=1, members=(), loads=(), cpu_percent=None, memory_percent=1)
+    host.take_measurement(measurement)
+    assert host.reply_to(after(reply)) == replace(reply, number=reply.number + 1, members=(), measurement=measurement)
+
+
+def test__follower_of_an_earlier_observer__gets_everything() -> None:
+    host, request = observed(member(1))
+    assert host.reply_to(replace(request, observer="former")) == host.reply_to(FIRST)
+
+
+MEMBERS = st.lists(
+    st.builds(member, st.integers(1, 4), st.integers(1, 3)), max_size=4, unique_by=lambda one: one.member
+)
+
+
+@given(st.lists(st.tuples(st.sampled_from(["tree", "changed", "gone", "ask", "lost"]), MEMBERS), max_size=30))
+def test__follower__ends_with_the_members_of_the_host(steps: list[tuple[str, list[MemberView]]]) -> None:
+    host, request = observed()
+    known, expected = tree(), {}
+    for step, members in [*steps, ("ask", [])]:
+        named = {each.member: each for each in members}
+        if step == "tree":
+            host.take_tree(tree(*members, reloads=len(members) // 3))
+            expected = named
+        elif step == "changed":
+            host.take_members(members)
+            expected |= named
+        elif step == "gone":
+            host.take_members((), gone=named)
+            expected = {name: each for name, each in expected.items() if name not in named}
+        elif (reply := host.reply_to(request)) is not None and step == "ask":
+            known, request = tree_after(known, reply), after(reply)
+    assert {each.member: each for each in known.members} == expected
