@@ -20,7 +20,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import psutil
-from api import Figure
+from api import MEMBERS, Figure
 from balancing.whole_run import BROKEN_GOAL, conditions, run
 from measure import processes
 from playwright.sync_api import Browser, Page
@@ -44,10 +44,10 @@ _AWAIT_CRASH = """(name) => {
 }"""
 
 
-def _agents(members: int, hosts: int) -> str:
+def _agents(hosts: int) -> str:
     """Return the agents of each host."""
-    idle = (members - WORKERS) // hosts
-    services = ",".join(f"Service{number}" for number in range(round(members / WORKERS)))
+    idle = (MEMBERS - WORKERS) // hosts
+    services = ",".join(f"Service{number}" for number in range(round(MEMBERS / WORKERS)))
     workers = service("Worker", WORKERS // hosts, 4, services=services)
     return workers + sleepers(idle, [f"Sleeper{number}" for number in range(idle)])
 
@@ -118,13 +118,13 @@ def _measured(browser: Browser, shop: Shop, what: str, rest_s: float) -> Iterato
     yield Figure(text=f"{what}: memory of the API's process, PSS, MB", value=memory)
 
 
-def measure(members: int, rest_s: float, folder: Path) -> int:
+def measure(rest_s: float, folder: Path) -> int:
     """Measure, show each figure, and return the exit code."""
     print(conditions())
     figures = []
     for hosts in (1, 3):
         (place := folder / str(hosts)).mkdir()
-        with chromium() as browser, running_shop(place, _agents(members, hosts), hosts=hosts) as shop:
+        with chromium() as browser, running_shop(place, _agents(hosts), hosts=hosts) as shop:
             for figure in _measured(browser, shop, f"{hosts} host{'s' * (hosts > 1)}", rest_s):
                 print(figure, flush=True)
                 figures.append(figure)
@@ -135,10 +135,9 @@ def measure(members: int, rest_s: float, folder: Path) -> int:
 def main() -> int:
     """Read the command line, and measure."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0], epilog="example: make page")
-    parser.add_argument("--members", type=int, default=300, help="default: %(default)s")
     parser.add_argument("--quick", action="store_true", help="with shorter rests, for a first look")
     chosen = parser.parse_args()
-    return run(lambda folder: measure(chosen.members, 10.0 if chosen.quick else 60.0, folder))
+    return run(lambda folder: measure(10.0 if chosen.quick else 60.0, folder))
 
 
 if __name__ == "__main__":

@@ -6,6 +6,7 @@ import json
 import os
 import re
 import signal
+import socket
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
@@ -21,6 +22,7 @@ from support.shop import running_shop, service
 from support.waiting import wait_until
 
 from quaestor_actors.cli.api.page import FOLDER
+from quaestor_actors.cli.commands.api import page_link
 
 SCHEMA = json.loads((ROOT / "docs" / "schemas" / "overview.json").read_text())
 
@@ -54,6 +56,11 @@ def test__command__prints_a_link_with_the_token(cluster: Cluster, api: ApiClient
     token = cluster.run("api", "--token").stdout
     assert cluster.run("api", "--page").stdout == f"http://127.0.0.1:{api.port}/#token={token}"
     assert cluster.run("api", "--page", "--token").returncode == 2
+
+
+@pytest.mark.parametrize("url", ["https://0.0.0.0:5180", "https://[::]:5180"])
+def test__link_to_an_api_on_all_addresses__has_the_name_of_the_machine(url: str) -> None:
+    assert page_link(url, "abc") == f"https://{socket.gethostname()}:5180/#token=abc"
 
 
 def test__stream__has_everything_and_then_only_the_member_that_has_changed(cluster: Cluster, api: ApiClient) -> None:

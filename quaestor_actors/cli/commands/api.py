@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+import socket
+
 import click
 
 from quaestor_actors.cli.asking.hosts import fetch_here_in, running_cluster
@@ -31,7 +34,13 @@ def api(name: str | None, *, is_token: bool, is_page: bool) -> None:
         raise ConflictError(f"the cluster {directory.name!r} has no API: add `api: {{port: 5180}}` to clusterConfig")
     if is_token or is_page:
         token = own_token(cookie_of(directory, record_of(directory)))
-        # A browser sends no server the part after the `#`.
-        click.echo(f"{url}/#token={token}" if is_page else token)
+        click.echo(page_link(url, token) if is_page else token)
     else:
         click.echo(url)
+
+
+def page_link(url: str, token: str) -> str:
+    """Return the link to the page of the API at this address. A browser sends no server the part after the `#`."""
+    # Browsers refuse the addresses that stand for all of a machine's.
+    reachable = re.sub(r"//(0\.0\.0\.0|\[::\]):", f"//{socket.gethostname()}:", url)
+    return f"{reachable}/#token={token}"
