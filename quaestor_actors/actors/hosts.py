@@ -54,7 +54,7 @@ _SINCE_VERSION_2 = {
     ConfigurationRequest: "takes no configuration from other hosts; run `quaestor apply` there",
     XdsClientsRequest: "serves no xDS",
     ObservationRequest: "has no observer",
-    UsageRequest: "keeps no last hour",
+    UsageRequest: "does not measure members",
 }
 """Requests that version 1 of the messages does not have, and what a host of such a version does, for people."""
 

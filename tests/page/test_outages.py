@@ -79,7 +79,7 @@ def test__host_is_lost__its_members_are_unknown_and_the_others_live(browser: Bro
         page.reload()
         panel = open_member(page, "Mailer/1@a2")
         expect(panel.get_by_role("button", name="Restart", exact=True)).to_be_disabled()
-        expect(panel.locator(".fault")).to_contain_text("a2, which is lost")
+        expect(panel.locator(".fault")).to_contain_text("host a2 sends no last hour")
         other.signal_everything(signal.SIGCONT)
         expect(page.locator("#verdict")).to_have_text("All 2 members are serving")
         shop.say("Mailer", b"back again\n")

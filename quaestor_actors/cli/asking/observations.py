@@ -19,7 +19,7 @@ from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.actors.observed_host import tree_after
 from quaestor_actors.actors.observer import LOADS_S, MEASURE_S
 from quaestor_actors.adapters.records import refused_configuration, runtime_directory
-from quaestor_actors.cli.asking.hosts import THIS_HOST, ask_hosts, why_not
+from quaestor_actors.cli.asking.hosts import THIS_HOST, ask_hosts
 from quaestor_actors.cli.asking.peers import ask_groups
 from quaestor_actors.cli.asking.records import disk_lines
 from quaestor_actors.cli.drawing.changes import refusal_lines
@@ -98,7 +98,7 @@ def ask_usage(directory: Path, member: str, host: str) -> UsageReply:
     hosts, answers = ask_hosts(directory, {host: UsageRequest(request_id="", member=member)})
     reply = answers.get(host)
     if not isinstance(reply, UsageReply):
-        raise ConflictError(f"the last hour of {member} is on {why_not(hosts[host])}")
+        raise ConflictError(f"host {host} sends no last hour: {hosts[host].reason}")
     if reply.refusal:
         raise ConflictError(reply.refusal)
     return reply
