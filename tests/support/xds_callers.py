@@ -125,8 +125,9 @@ class Callers:
     @cached_property
     def _compiled(self) -> Path:
         plugin = shutil.which("grpc_cpp_plugin")
-        if plugin is None or shutil.which("g++") is None or not Path("/usr/include/grpcpp").is_dir():
-            pytest.skip("no g++ with gRPC: apt-get install g++ libgrpc++-dev protobuf-compiler-grpc")
+        has_headers = all(Path("/usr/include", each).is_dir() for each in ("grpcpp", "google/protobuf"))
+        if plugin is None or shutil.which("g++") is None or not has_headers:
+            pytest.skip("no g++ with gRPC: apt-get install g++ libgrpc++-dev libprotobuf-dev protobuf-compiler-grpc")
         protocol = ROOT / "protos" / "load_reporting.proto"
         out = self._folder
         stubs = [f"--cpp_out={out}", f"--grpc_out={out}", f"--plugin=protoc-gen-grpc={plugin}"]
