@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 
@@ -61,13 +61,16 @@ class Proxy:
 
     async def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         is_open = self._is_open
-        await is_open.wait()
-        try:
-            there, back = await asyncio.open_connection(*self._target)
-        except OSError:
-            writer.transport.abort()
-            return
-        await asyncio.gather(self._pass_on(reader, back, is_open), self._pass_on(there, writer, is_open))
+        # The proxy may end at any moment in between, and a socket that stays open fails the test with a warning.
+        with ExitStack() as opened:
+            opened.callback(writer.transport.abort)
+            await is_open.wait()
+            try:
+                there, back = await asyncio.open_connection(*self._target)
+            except OSError:
+                return
+            opened.callback(back.transport.abort)
+            await asyncio.gather(self._pass_on(reader, back, is_open), self._pass_on(there, writer, is_open))
 
     async def _pass_on(self, source: asyncio.StreamReader, sink: asyncio.StreamWriter, is_open: asyncio.Event) -> None:
         self._writers.add(sink)
