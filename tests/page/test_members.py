@@ -343,7 +343,7 @@ def test__browser_with_another_clock_and_zone__shows_the_times_of_the_server(bro
 def test__hidden_tab__holds_no_connection_and_its_title_stays_true(page: Page, shop: Shop) -> None:
     streams = set()
     page.on("request", lambda request: streams.add(request) if "follow" in request.url else None)
-    page.on("requestfailed", streams.discard)
+    page.on("requestfailed", lambda request: streams.difference_update([request]))
     page.reload()
     expect(open_member(page, "Mailer/1").get_by_role("log")).to_contain_text("started")
     assert len(streams) == 2
