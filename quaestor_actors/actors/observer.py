@@ -1,7 +1,7 @@
 """The observer of a host, a part of the API's actor: it follows the tree, measures the members, and answers followers.
 
 A follower is the API of any host on which a page is open. Its request waits here until there is news, so a crash
-reaches it at once, and a host at rest costs no requests. Without followers the observer only writes the last hour.
+reaches it at once, without polling. Without followers the observer only writes the last hour.
 """
 
 from __future__ import annotations

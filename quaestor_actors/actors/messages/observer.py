@@ -15,7 +15,7 @@ class Measurement(Crossing):
     at: float
     """Monotonic seconds of that host."""
     members: tuple[tuple[str, float | None, int], ...]
-    """Name, per cent of one processor, and resident bytes. Hundreds of plain tuples travel five times as fast."""
+    """Name, per cent of one processor, and resident bytes. Plain tuples travel without the names of fields."""
     loads: tuple[LoadView, ...]
     cpu_percent: float | None
     """Of all processors of the machine; None: this is the first measurement."""

@@ -35,7 +35,7 @@ def write_samples(logs: Path, at: float, samples: Mapping[str, Sample]) -> None:
     """
     folder = logs / FOLDER
     folder.mkdir(mode=0o700, exist_ok=True)
-    # One call of the encoder is ten times as fast as one for each member. A quote within a name has a backslash.
+    # The encoder is called once for all members. A quote within a name has a backslash.
     lines = json.dumps([[member, *sample] for member, sample in samples.items()], separators=(",", ":"))[1:-1]
     text = lines.replace('],["', ']\n["')
     write_atomically(folder / str(int(at % SPAN_S // STEP_S)), f"{at:.1f}\n{text}\n")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 
@@ -29,19 +28,16 @@ _HEADERS = {
 
 def page_routes() -> list[Route]:
     """Return a route for each file. They are read now: an upgrade of the package must not change a running server."""
-    return [
-        Route(
-            "/" if path.name == "index.html" else f"/page/{path.name}",
-            partial(_send, path.read_bytes(), _MEDIA_TYPES[path.suffix]),
-            name=path.name,
-        )
-        for path in FOLDER.iterdir()
-        if path.suffix in _MEDIA_TYPES
-    ]
+    return [_route(path) for path in FOLDER.iterdir() if path.suffix in _MEDIA_TYPES]
 
 
-async def _send(content: bytes, media_type: str, request: Request) -> Response:
+def _route(path: Path) -> Route:
+    content = path.read_bytes()
     headers = {**_HEADERS, "ETag": f'"{blake2b(content, digest_size=12).hexdigest()}"'}
-    if request.headers.get("if-none-match") == headers["ETag"]:
-        return Response(status_code=304, headers=headers)
-    return Response(content, headers=headers, media_type=media_type)
+
+    async def send(request: Request) -> Response:
+        if request.headers.get("if-none-match") == headers["ETag"]:
+            return Response(status_code=304, headers=headers)
+        return Response(content, headers=headers, media_type=_MEDIA_TYPES[path.suffix])
+
+    return Route("/" if path.name == "index.html" else f"/page/{path.name}", send, name=path.name)

@@ -19,9 +19,9 @@ from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.actors.observed_host import tree_after
 from quaestor_actors.actors.observer import LOADS_S, MEASURE_S
 from quaestor_actors.adapters.records import refused_configuration, runtime_directory
+from quaestor_actors.cli.asking.disks import disk_lines
 from quaestor_actors.cli.asking.hosts import THIS_HOST, ask_hosts
 from quaestor_actors.cli.asking.peers import ask_groups
-from quaestor_actors.cli.asking.records import disk_lines
 from quaestor_actors.cli.drawing.changes import refusal_lines
 from quaestor_actors.cli.drawing.overview import SeenHost
 from quaestor_actors.cli.drawing.peers import GroupView, has_elections, in_order, why_no_leader

@@ -9,12 +9,10 @@ import contextlib
 import os
 from pathlib import Path
 
-from quaestor_actors.adapters.machine.disk_faults import faults_of
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.launchers import BALANCER_ALONE
 from quaestor_actors.cli.asking.host_records import HostRecords
 from quaestor_actors.core.hosts.near_names import listed
-from quaestor_actors.core.operator.remedies import DISK_REMEDY
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.system.network.running_clusters import find_own_cluster, owner_of, record_of
 
@@ -53,12 +51,6 @@ def log_directory_of(name: str | None) -> Path:
 def logs_in(directory: Path) -> Path:
     """Return the log directory of the running cluster with this runtime directory."""
     return runtime_directory.logs_of(os.environ, directory)
-
-
-def disk_lines(directory: Path) -> tuple[str, ...]:
-    """Return a line for each disk on which a cluster of this machine cannot write."""
-    faults = faults_of((directory, logs_in(directory)))
-    return tuple(f"{fault}; members may fail, and their output is lost; {DISK_REMEDY}" for fault in faults)
 
 
 def choice_among(directory: Path) -> str:

@@ -71,15 +71,26 @@ def how_far(agents: Iterable[AgentView]) -> str:
 
     Empty if it changes none of them.
     """
+    affected, changed = trial_counts(agents)
+    return f"{changed} of {affected} members {'has' if changed == 1 else 'have'} it" if affected else ""
+
+
+def trial_counts(agents: Iterable[AgentView]) -> tuple[int, int]:
+    """Return how many members of these agents the configuration on trial changes, and how many of them have it."""
     affected = changed = 0
     for agent in agents:
         affected, changed = affected + agent.affected, changed + agent.changed
-    return f"{changed} of {affected} members {'has' if changed == 1 else 'have'} it" if affected else ""
+    return affected, changed
+
+
+def first_settling(agents: Iterable[AgentView]) -> float | None:
+    """Return when the first successor will have proven itself; None: it has, or does not serve yet."""
+    return min((agent.settles_at for agent in agents if agent.settles_at is not None), default=None)
 
 
 def settling(agents: Iterable[AgentView], now: float) -> str:
     """Return for how long the first successor has still to prove itself; empty if it has, or does not serve yet."""
-    settles_at = min((agent.settles_at for agent in agents if agent.settles_at is not None), default=None)
+    settles_at = first_settling(agents)
     return "" if settles_at is None else f"the first successor must serve for {max(1, ceil(settles_at - now))}s more"
 
 

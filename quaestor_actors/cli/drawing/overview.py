@@ -11,7 +11,7 @@ from typing import Any
 
 from quaestor_actors.actors.messages.observer import LeaderView, Measurement, Surroundings
 from quaestor_actors.actors.messages.view import AgentView, HostView, LoadView, MemberView, TreeView, loads_of_members
-from quaestor_actors.cli.drawing.changes import change_document
+from quaestor_actors.cli.drawing.changes import change_document, first_settling, trial_counts
 from quaestor_actors.cli.drawing.next_step import what_next
 from quaestor_actors.cli.drawing.status import (
     UNKNOWN,
@@ -147,13 +147,13 @@ def _host(seen: SeenHost) -> Document:
 def _change(tree: TreeView) -> Document | None:
     if (change := change_document(tree.change)) is None:
         return None
-    settles_at = min((each.settles_at for each in tree.agents if each.settles_at is not None), default=None)
+    affected, changed = trial_counts(tree.agents)
     return {
         **change,
         "agents": [each.agent for each in tree.agents if each.affected],
-        "affected": sum(each.affected for each in tree.agents),
-        "changed": sum(each.changed for each in tree.agents),
-        "settles_at": moment_or_none(settles_at),
+        "affected": affected,
+        "changed": changed,
+        "settles_at": moment_or_none(first_settling(tree.agents)),
     }
 
 
@@ -253,8 +253,9 @@ def _key(load: LoadView) -> str:
 
 def _rate(before: int | None, after: int | None, period_s: float) -> float | None:
     """Return requests a second; None: the location does not count them, or has a new process."""
-    is_known = before is not None and after is not None and after >= before and period_s > 0
-    return round(((after or 0) - (before or 0)) / period_s, 1) if is_known else None
+    if before is None or after is None or after < before or period_s <= 0:
+        return None
+    return round((after - before) / period_s, 1)
 
 
 # Groups
@@ -310,9 +311,9 @@ def _problems(seen: SeenHost, now: float) -> Iterator[Document]:
             members=list(trouble.members),
             is_given_up=trouble.is_given_up,
         )
-    has_failed = tree.change is not None and tree.change.result in _FAILED_CHANGES
+    failure = tree.change.differs if tree.change is not None and tree.change.result in _FAILED_CHANGES else ""
     warnings = [
-        *([tree.change.differs] if has_failed and tree.change is not None and tree.change.differs else []),
+        *([failure] if failure else []),
         *tree_lines(replace(tree, agents=()), now),
         *(() if seen.surroundings is None else seen.surroundings.warnings),
         *([view.reason] if view.reason else []),

@@ -8,9 +8,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from quaestor_actors.cli.asking.disks import disk_lines
 from quaestor_actors.cli.asking.hosts import hosts_of
 from quaestor_actors.cli.asking.peers import ask_shown
-from quaestor_actors.cli.asking.records import disk_lines
 from quaestor_actors.cli.drawing.listing import ShownList, document_of
 from quaestor_actors.cli.drawing.status import ClusterStatus, status_listing
 from quaestor_actors.errors import QuaestorError

@@ -123,13 +123,7 @@ function place({ name, location }, weights) {
     location?.standing ?? words(cluster.members.get(name)?.state ?? "unknown").replace("serving", "pending");
   const tone = isOffered ? "ok" : location ? "warn" : toneOf(name);
   const share = location?.weight && weights ? `${decimal((100 * location.weight) / weights, 1)}%` : NOTHING;
-  const detail = location
-    ? isOffered
-      ? location.address
-      : `${location.address}: ${location.reason}`
-    : tone === "unknown"
-      ? ""
-      : "not registered";
+  const detail = detailOf(location, tone);
   return h(
     "tr",
     { key: name },
@@ -140,6 +134,16 @@ function place({ name, location }, weights) {
     h("td", { class: "share number" }, share),
     h("td", { class: "why muted", title: detail }, detail),
   );
+}
+
+/**
+ * Return the address of a location, and why clients do not get it.
+ * @param {Location | undefined} location
+ * @param {import("./cluster.js").Tone} tone
+ */
+function detailOf(location, tone) {
+  if (!location) return tone === "unknown" ? "" : "not registered";
+  return location.standing === "offered" ? location.address : `${location.address}: ${location.reason}`;
 }
 
 /** @param {(number | null | undefined)[]} numbers */
