@@ -40,7 +40,9 @@ class ConfigFault:
 class ConfigError(QuaestorError):
     """The configuration cannot be used; `faults` has all of its faults, in file order."""
 
-    def __init__(self, faults: tuple[ConfigFault, ...], spec: Any = None, configuration: Any = None) -> None:
+    def __init__(
+        self, faults: tuple[ConfigFault, ...], spec: Any = None, configuration: Any = None, read: Any = None
+    ) -> None:
         """Take all faults at once, so that one run shows them all.
 
         Args:
@@ -48,21 +50,28 @@ class ConfigError(QuaestorError):
             spec: the `ClusterSpec` of the files. It is kept only if this machine lacks something, and the files are
                 correct.
             configuration: the content of the files, as `LoadedCluster` has it; kept with `spec`.
+            read: the same as far as it was read, whatever the faults are; None: nothing was read.
         """
         super().__init__("\n".join(str(fault) for fault in faults))
         self.faults = faults
         is_usable = all(fault.is_lack for fault in faults)
         self.spec = spec if is_usable else None
         self.configuration: Any = configuration if is_usable else None
+        self.read: Any = read
+
+    @property
+    def leading_file(self) -> str:
+        """The file of the cluster or the balancer. The faults may be in other files, which it names."""
+        return next(iter(self.read.files), self.faults[0].file) if self.read is not None else self.faults[0].file
 
     @property
     def may_pass(self) -> bool:
         """Whether the same files may be usable in a moment."""
         return bool(self.faults) and all(fault.may_pass for fault in self.faults)
 
-    def __reduce__(self) -> tuple[type[ConfigError], tuple[tuple[ConfigFault, ...], Any, Any]]:
+    def __reduce__(self) -> tuple[type[ConfigError], tuple[tuple[ConfigFault, ...], Any, Any, Any]]:
         """Cross process borders with the faults, not with their text."""
-        return type(self), (self.faults, self.spec, self.configuration)
+        return type(self), (self.faults, self.spec, self.configuration, self.read)
 
 
 class NotRunningError(QuaestorError):

@@ -26,7 +26,8 @@ from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records.term_file import RememberedTerm, TermFile
 from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.hosts.coordination import Coordination, CoordinationRules, Event, KillSlots, present_hosts
-from quaestor_actors.core.hosts.grants import Grant, Leaving, RunningChanged
+from quaestor_actors.core.hosts.grants import Grant, JobRecord, Leaving, RecordsStored, RunningChanged
+from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store_requests import ClockAdvanced, refresh_pause_s
 
 LEAVING_TIMEOUT_S = 2.5
@@ -52,6 +53,8 @@ class CoordinatorActor(ProcessActor):
         self._is_saved = True
         self._warden: WatchedProcess | None = None
         self._reported: CoordinationView | None = None
+        self._records: dict[Slot, JobRecord] = {}
+        """As the root knows them."""
         self._is_stopping = False
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
@@ -137,9 +140,16 @@ class CoordinatorActor(ProcessActor):
                 case _:
                     self._store_thread.perform(effect)
         self._deadline.set(coordination.next_deadline(self._state, now, self._rules))
+        self._pass_on_records()
         self._report()
         if self._is_stopping and self._has_left():
             self._end()
+
+    def _pass_on_records(self) -> None:
+        records = coordination.stored_records(self._state, self._rules)
+        if records is not None and records != self._records:
+            self._records = records
+            self.send(self.parent, RecordsStored(records=records))
 
     def _kill(self, effect: KillSlots) -> None:
         ended = self._processes.end({slot.agent for slot in effect.slots}, effect.slots.__contains__)

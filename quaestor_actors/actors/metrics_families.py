@@ -7,7 +7,7 @@ and fixed words: never a pid, an address or a sentence.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from quaestor_actors.actors.messages.view import HostView, LoadView, MemberView, TreeView
@@ -15,6 +15,7 @@ from quaestor_actors.adapters.machine.host_usage import HostUsage
 from quaestor_actors.adapters.members.session_usage import Total
 from quaestor_actors.core.agent.restart_kind import KINDS
 from quaestor_actors.core.hosts.membership import HostState
+from quaestor_actors.core.job.record import Outcome
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member.state import MemberState
 from quaestor_actors.core.metrics.exposition import Family, Labels, MetricType, Sample, histogram
@@ -65,6 +66,7 @@ def families_of(tree: TreeView, *, build: Build, tally: Tallies, found: Findings
     started = [Sample((), actor.since) for actor in tree.actors if actor.parent is None]
     yield _gauge("process_start_time_seconds", "When the root actor was started, in seconds since the epoch.", started)
     yield from _of_members(tree, tally)
+    yield from _of_jobs(tree)
     yield from _of_usage(tree, found)
     probes = [
         sample
@@ -120,6 +122,46 @@ def _of_members(tree: TreeView, tally: Tallies) -> Iterator[Family]:
             for slot, kind in enumerate(KINDS, start=(_number_of(member) - 1) * len(KINDS))
         ],
     )
+
+
+def _of_jobs(tree: TreeView) -> Iterator[Family]:
+    jobs = [((("agent", _agent_of(each)),), each.job) for each in tree.members if each.job is not None]
+    if not jobs:
+        return
+    yield _counter(
+        "quaestor_job_runs_total",
+        "Runs of a job that are over, by their outcome.",
+        [
+            Sample((*labels, ("outcome", outcome.value)), dict(job.totals).get(outcome, 0))
+            for labels, job in jobs
+            for outcome in Outcome
+            if outcome is not Outcome.RUNNING
+        ],
+    )
+    ended = {labels: next((run for run in job.runs[::-1] if run.duration_s is not None), None) for labels, job in jobs}
+    gauges: dict[tuple[str, str], list[tuple[Labels, float | None]]] = {
+        ("failing", "Whether a run has failed or was missed since the last one that succeeded: 1 or 0."): [
+            (labels, job.verdict is not None and job.verdict.has_failed) for labels, job in jobs
+        ],
+        ("last_success_timestamp_seconds", "When the last successful run ended, in seconds since the epoch."): [
+            (labels, job.succeeded_at) for labels, job in jobs
+        ],
+        ("next_run_timestamp_seconds", "The next time of the schedule, in seconds since the epoch."): [
+            (labels, job.next_at) for labels, job in jobs
+        ],
+        ("last_duration_seconds", "Duration of the last run that has ended."): [
+            (labels, run.duration_s) for labels, run in ended.items() if run is not None
+        ],
+        ("last_exit_code", "Exit code of the last run that has ended; 128 plus the number of a signal."): [
+            (labels, run.exit_code) for labels, run in ended.items() if run is not None
+        ],
+    }
+    for (name, text), values in gauges.items():
+        yield _gauge(f"quaestor_job_{name}", text, [Sample(*each) for each in _known(values)])
+
+
+def _known(values: Iterable[tuple[Labels, float | None]]) -> Iterator[tuple[Labels, float]]:
+    return ((labels, value) for labels, value in values if value is not None)
 
 
 def _of_usage(tree: TreeView, found: Findings) -> Iterator[Family]:

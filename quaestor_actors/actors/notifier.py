@@ -27,13 +27,14 @@ from quaestor_actors.actors.present_troubles import LastViews
 from quaestor_actors.adapters.alerts.outcome import Outcome
 from quaestor_actors.adapters.alerts.sending import DEADLINE_S, Sending
 from quaestor_actors.adapters.output.member_output import last_words, log_path
-from quaestor_actors.adapters.records import alert_file, refused_configuration
+from quaestor_actors.adapters.records import alert_file, kept_secrets, refused_configuration
 from quaestor_actors.core.alerts import delivery, incidents
 from quaestor_actors.core.alerts.delivery import Letter, Outbox
 from quaestor_actors.core.alerts.incidents import Seen, State, Tell, Trouble
 from quaestor_actors.core.alerts.message import OUTPUT_CHARACTERS, OUTPUT_LINES, WHOLE_CLUSTER, worded
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.operator.diagnosis import of_certificate
+from quaestor_actors.core.operator.secrets import without_values
 from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.files.certificate_times import validity_of
@@ -258,7 +259,8 @@ class Notifier(ProcessActor):
             return ()
         path = log_path(self._start.log_directory, member)
         words = last_words(path, since=0, count=OUTPUT_LINES, max_chars=OUTPUT_CHARACTERS, separator="\n")
-        return tuple(words.splitlines())
+        secrets = kept_secrets.values_in(self._start.directory)
+        return tuple(without_values(line, secrets) for line in words.splitlines())
 
     def _save(self) -> None:
         remembered = alert_file.Remembered(

@@ -88,6 +88,8 @@ def of_tree(views: LastViews, *, host: str, at: float) -> Found:
         # One message tells it for all members of an agent.
         if name in given_up:
             yield on_host(one.member, host)
+        elif one.job is not None:
+            yield from _of_job(one, subject=on_host(one.member, host))
         else:
             yield from _of_member(one, views.agents.get(name), subject=on_host(one.member, host), at=at)
     for actor in views.actors.values():
@@ -101,6 +103,19 @@ def last_failed(members: Iterable[MemberView]) -> MemberView | None:
 
 def _agent_of(one: MemberView) -> str:
     return one.member.rpartition("/")[0]
+
+
+def _of_job(one: MemberView, *, subject: str) -> Found:
+    """Yield the failure of a job, which lasts until a run succeeds."""
+    if one.failed_at is not None:
+        yield Trouble(
+            subject=subject,
+            kind=IncidentKind.JOB_FAILED,
+            since=one.failed_at,
+            reason=one.last_failure,
+            agent=_agent_of(one),
+            member=one.member,
+        )
 
 
 def _of_member(one: MemberView, agent: AgentView | None, *, subject: str, at: float) -> Found:

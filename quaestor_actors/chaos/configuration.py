@@ -5,6 +5,7 @@ The copy is made by editing YAML nodes, so that all other keys stay as they are.
 
 from __future__ import annotations
 
+import json
 import os
 import random
 import sys
@@ -15,10 +16,11 @@ from pathlib import Path
 import yaml
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, find_config_directory, load_cluster
+from quaestor_actors.config.keys.variables import with_variables
 from quaestor_actors.config.locate import configuration_file, leading_file
 from quaestor_actors.config.store import has_etcd_client
 from quaestor_actors.config.yaml.document import read_document
-from quaestor_actors.config.yaml.lists import as_ports
+from quaestor_actors.config.yaml.lists import as_list, as_ports
 from quaestor_actors.config.yaml.loader import PLAIN_TAG, Loader
 from quaestor_actors.config.yaml.report import Report
 from quaestor_actors.config.yaml.values import is_null
@@ -111,20 +113,21 @@ def make_copy(original: Path | None, folder: Path, *, name: str, environ: Mappin
         OperationError: it registers in an etcd that does not belong to the cluster.
     """
     found = find_config_directory(original, CLUSTER_FILE, cwd=Path.cwd())
-    spec = load_cluster(found, environ=environ).spec
+    loaded = load_cluster(found, environ=environ)
+    spec = loaded.spec
     _refuse_foreign_etcd(spec, found)
     has_etcd = any(agent.agent_type == KEY_VALUE_STORE for agent in spec.agents)
     program = find_etcd(search_path=environ.get("PATH", os.defpath)) if has_etcd_client() else None
     adds_etcd = original is None and not has_etcd and program is not None
     editor = _Editor(spec, found, folder)
-    root = _read(leading_file(found, CLUSTER_FILE))
+    root = _with_included(_read(leading_file(found, CLUSTER_FILE), environ), loaded.included, environ)
     added = [_ETCD_AGENT] if adds_etcd else []
     if original is None:
         added.append(_JOBS_AGENT.format(python=sys.executable, ended_jobs=folder / ENDED_JOBS))
     cluster_file = editor.cluster(root, name, added=added)
     (folder / CLUSTER_FILE).write_text(cluster_file, encoding="utf-8")
     if (balancer_file := configuration_file(found, LOAD_BALANCER_FILE)).exists():
-        text = editor.balancer(_read(balancer_file))
+        text = editor.balancer(_read(balancer_file, environ))
         (folder / LOAD_BALANCER_FILE).write_text(text, encoding="utf-8")
     copied = load_cluster(folder, environ=environ).spec
     return Copy(original=found, folder=folder, spec=copied, cluster_file=cluster_file)
@@ -163,7 +166,14 @@ class _Editor:
         for section in (_get(root, "loadBalancerConfig"), _get(root, "serverConfig")):
             if isinstance(section, yaml.MappingNode):
                 self._balancer(section)
+        if isinstance(defaults := _get(root, "agentDefaults"), yaml.MappingNode):
+            self._rebase(defaults)
         agents = _get(root, "agents")
+        if isinstance(agents, yaml.CollectionNode):
+            # A copy of a job would do the real one's work a second time.
+            jobs = [agent for _, agent in _agents(agents) if _get(agent, "schedule") is not None]
+            is_list = isinstance(agents, yaml.SequenceNode)
+            agents.value = [each for each in agents.value if (each if is_list else each[1]) not in jobs]
         if isinstance(agents, yaml.SequenceNode):
             agents.value += [yaml.compose(text, Loader=Loader) for text in added]
         for agent_type, agent in _agents(agents):
@@ -194,7 +204,7 @@ class _Editor:
                 _set(agent, "ports", f"[{self._balancer_port}]")
             self._move_ports(agent)
             return
-        if _get(agent, "executablePath") is not None and spec.executable is not None:
+        if (agent_type != KEY_VALUE_STORE or _get(agent, "executablePath")) and spec.executable is not None:
             _set(agent, "executablePath", spec.executable)
         for key, value in _OF_AGENTS.items():
             _set(agent, key, value)
@@ -222,6 +232,8 @@ class _Editor:
         for key, value in section.value:
             if key.value.casefold() in _FILE_KEYS and isinstance(value, yaml.ScalarNode) and value.value:
                 value.value = str(self._original.resolve() / value.value)
+        if isinstance(files := as_list(_get(section, "envFile") or section), yaml.SequenceNode):
+            _set(section, "envFile", json.dumps([str(self._original.resolve() / each.value) for each in files.value]))
 
 
 def _free_ports() -> Iterator[int]:
@@ -244,10 +256,26 @@ def _written(root: yaml.MappingNode) -> str:
     return str(yaml.serialize(root, Dumper=_Dumper, allow_unicode=True))
 
 
-def _read(file: Path) -> yaml.MappingNode:
-    """Return a document, which `load_cluster` has already checked."""
+def _with_included(root: yaml.MappingNode, included: tuple[Path, ...], environ: Mapping[str, str]) -> yaml.MappingNode:
+    """Return a document with the agents of its included files in one list, and without `include`."""
+    root.value = [pair for pair in root.value if pair[0].value.casefold() != "include"]
+    documents = (read_document(file, Report(file=str(file))) for file in included)
+    others = [with_variables(each, environ.get, Report(file="")) for each in documents if each is not None]
+    if others or _get(root, "agents") is None:
+        files = (each for each in (root, *others) if isinstance(each, yaml.MappingNode))
+        agents = [pair for each in files for pair in _agents(_get(each, "agents"))]
+        for agent_type, agent in agents:
+            _set(agent, "agentType", json.dumps(agent_type))
+        _set(root, "agents", "[]")
+        root.value[-1][1].value = [agent for _, agent in agents]
+    return root
+
+
+def _read(file: Path, environ: Mapping[str, str]) -> yaml.MappingNode:
+    """Return a document with the values of its variables; `load_cluster` has already checked it."""
     report = Report(file=str(file))
     root = read_document(file, report)
+    root = None if root is None else with_variables(root, environ.get, report)
     if not isinstance(root, yaml.MappingNode):
         raise ConfigError(report.sorted_faults())
     return root

@@ -115,21 +115,21 @@ class Narrator:
 
     def _member(self, member: MemberView) -> None:
         before, incarnation = last = self._printed.get(member.member, ("pending", 0))
-        state = "done" if member.completed else member.state
+        state = "done" if member.completed and member.job is None else member.shown_state
         self._printed[member.member] = now = (state, member.incarnation)
         # The incarnation counts, too: a replaced member may serve again before any other state was seen.
         if now == last or member.state == "pending":
             return
         address = None if member.port is None else join_address(member.host, member.port)
         news = member.reason
-        if member.state == "serving":
+        if state == "serving":
             # The line for `starting` had the reason, unless the member served at once.
             why = "" if before == "starting" and incarnation == member.incarnation else f"; {member.reason}"
             news = f"{address or member.host}, pid {member.pid}{why}"
         self._print(
             EventKind.MEMBER,
             member.member,
-            member.state,
+            member.shown_state,
             news,
             member=member.member,
             agent=member.member.rpartition("/")[0],
@@ -216,7 +216,7 @@ class Narrator:
 
 
 def _members_of(spec: ClusterSpec) -> list[str]:
-    agents = [agent for agent in spec.agents if not agent.is_builtin_balancer]
+    agents = [agent for agent in spec.agents if not agent.is_builtin_balancer and agent.job is None]
     return [name for agent in agents for name in agent.members]
 
 

@@ -14,7 +14,7 @@ import click
 
 _ACTING = frozenset(
     {"apply", "chaos", "cluster", "down", "drain", "install-service", "load-balancer", "reload", "restart", "scale"}
-    | {"shutdown", "start", "stop", "up"}
+    | {"run-now", "shutdown", "start", "stop", "up"}
 )
 """Commands that change what runs: a word must be very much like one to suggest it."""
 
@@ -56,10 +56,13 @@ ANSWERS = {
         "reboot bounce recycle rollout respawn try-restart condrestart reload-or-restart try-reload-or-restart "
         "force-reload startorrestart startorreload startorgracefulreload graceful redeploy kickstart cycle"
     ),
+    "`quaestor run-now JOB` runs a job at once, and `quaestor status` shows its next run": (
+        "trigger cron crontab timers list-timers schedule"
+    ),
     "`quaestor scale AGENT N` changes the number of members": "replicas resize incr decr autoscale instances",
     "there is no command for signals: `quaestor status` shows the pids for `kill`": "signal sendsignal hup usr1",
     "members are plain processes of this machine: `quaestor status` shows their pids": (
-        "exec attach fg ssh shell sh enter console ipython debugger cp send trigger port-forward nsenter"
+        "exec attach fg ssh shell sh enter console ipython debugger cp send port-forward nsenter"
     ),
     "`quaestor plan` shows what the configuration would change": "diff dry-run preview reread",
     "`quaestor check` names the configuration files, and checks them": (

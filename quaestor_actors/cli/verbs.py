@@ -8,6 +8,7 @@ import importlib
 import inspect
 import os
 import sys
+import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from io import TextIOWrapper
 from types import ModuleType
@@ -44,6 +45,7 @@ COMMANDS = {
     "stop": ("control", "stop", "Stop members; they stay stopped."),
     "start": ("control", "start", "Start members, or put drained ones back."),
     "drain": ("control", "drain", "Take members out of discovery; they stay up."),
+    "run-now": ("control", "run_now", "Run a job at once, and wait for its result."),
     "scale": ("scale", "scale", "Change the number of members of an agent."),
     "plan": ("plan", "plan", "Show what the changed configuration would change."),
     "apply": ("apply", "apply", "Read the configuration again, and wait until it is in force."),
@@ -220,7 +222,9 @@ class LazyGroup(click.Group):
         shown = {name for names in SECTIONS.values() for name in names}
         formatter.write_paragraph()
         others = ", ".join(name for name in COMMANDS if name not in shown)
-        formatter.write_text(f"Also: {others}. Synonyms: {', '.join(ALIASES)}.")
+        also = f"Also: {others}. Synonyms: {', '.join(ALIASES)}."
+        # click would end a line at the hyphen within a verb.
+        formatter.write(f"{textwrap.fill(also, formatter.width, break_on_hyphens=False)}\n")
         formatter.write_text("`quaestor help COMMAND` ends with an example. -V, --version shows the version.")
 
 

@@ -10,15 +10,17 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.config.checks.probing import assumes_health
 from quaestor_actors.config.checks.supervision import backoff_spec
+from quaestor_actors.config.keys.value_rules import MANUAL
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
-from quaestor_actors.core.restart import Intensity
+from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import (
     BYTES_PER_MEGABYTE,
     KEY_VALUE_STORE,
     SECONDS_PER_HOUR,
     AgentSpec,
     Condition,
+    JobSpec,
     OutputSpec,
     RecyclingSpec,
     RestartSpec,
@@ -84,6 +86,7 @@ def agent_spec(
         restart=_restart_spec(keys),
         stop=_stop_spec(keys),
         recycling=_recycling_spec(keys),
+        job=_job_spec(keys),
         essential=keys.essential,
         significant=keys.significant,
         exclude_from_registry=keys.exclude_from_service_registry,
@@ -99,7 +102,7 @@ def _probe_spec(keys: AgentKeys, *, environ: Mapping[str, str]) -> ProbeSpec:
         keys: the keys of the agent.
         environ: the environment of this process. It may turn health checks off, as may the agent's own variables.
     """
-    if assumes_health(keys.environment_variables) or assumes_health(environ):
+    if keys.schedule is not None or assumes_health(keys.environment_variables) or assumes_health(environ):
         return ProbeSpec(kind=ProbeKind.NONE)
     return ProbeSpec(
         kind=keys.probe,
@@ -118,11 +121,23 @@ def _restart_spec(keys: AgentKeys) -> RestartSpec:
     if keys.intensity is not None:
         intensity = Intensity(limit=keys.intensity, period_s=keys.period_seconds)
     return RestartSpec(
-        type=keys.restart,
+        type=keys.restart if keys.schedule is None else RestartType.TEMPORARY,
         strategy=keys.strategy,
         intensity=intensity,
         backoff=backoff_spec(keys),
         auto_shutdown=keys.auto_shutdown,
+    )
+
+
+def _job_spec(keys: AgentKeys) -> JobSpec | None:
+    if keys.schedule is None:
+        return None
+    return JobSpec(
+        schedule=None if keys.schedule == MANUAL else keys.schedule,
+        time_zone=keys.time_zone,
+        missed=keys.missed_runs,
+        overlapping=keys.overlapping_runs,
+        max_run_s=keys.max_run_seconds,
     )
 
 

@@ -117,7 +117,7 @@ def read_balancer_file(
     file: Path, files: ConfigFiles, *, report: Report, environ: Mapping[str, str]
 ) -> BalancerFile | None:
     """Read one of the files as far as possible, and report its faults; None: it has no usable document."""
-    root = files.document(file, report)
+    root = files.resolved(file, report, environ=environ)
     if root is None:
         return None
     root = with_current_keys(root, report, is_run=False)

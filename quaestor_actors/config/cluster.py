@@ -17,6 +17,7 @@ from quaestor_actors.config.checks.certificate import check_authorities, check_c
 from quaestor_actors.config.checks.cookie_file import check_cookie_file
 from quaestor_actors.config.checks.dependencies import check_dependencies
 from quaestor_actors.config.checks.etcd_certificates import check_etcd_certificates
+from quaestor_actors.config.checks.job import check_job, check_job_count
 from quaestor_actors.config.checks.ports import Claim, check_claims, check_port_count, claims_of, on_this_machine
 from quaestor_actors.config.checks.probing import check_probe, warn_of_switch
 from quaestor_actors.config.checks.process import (
@@ -29,9 +30,12 @@ from quaestor_actors.config.checks.process import (
 from quaestor_actors.config.checks.registered_host import registered_host, warn_of_loopback
 from quaestor_actors.config.checks.supervision import check_auto_shutdown, check_supervision
 from quaestor_actors.config.digest import digest_of
+from quaestor_actors.config.env_files import EnvFiles
 from quaestor_actors.config.files import ConfigFiles, FormerFiles
 from quaestor_actors.config.hosts import Hosts, read_hosts
+from quaestor_actors.config.includes import Included, read_includes
 from quaestor_actors.config.keys.agents import AgentSection, check_unique, read_agents
+from quaestor_actors.config.keys.defaults import read_defaults
 from quaestor_actors.config.keys.entries import KeyEntry
 from quaestor_actors.config.keys.models import ClusterKeys, LoadBalancerKeys
 from quaestor_actors.config.keys.original_project import with_current_keys
@@ -73,8 +77,9 @@ _USED_BY_BALANCER = frozenset(
         "excludeFromServiceRegistry",
         "clusterShutdownAction",
         "hosts",
-        # A fault of its own.
+        # Faults of their own.
         "floating",
+        "schedule",
     }
 )
 """Keys of an agent that have an effect on the built-in balancer, or at least agree with what it does."""
@@ -95,6 +100,7 @@ class _Context:
     """The links in its path, each with the folder behind it."""
     environ: Mapping[str, str]
     """The environment of this process."""
+    env_files: EnvFiles
     report: Report
 
 
@@ -139,9 +145,9 @@ def load_cluster(
     report = Report(file=str(file), is_tolerant=is_tolerant)
     files.warn_of_unread(file, CLUSTER_FILE, report)
     warn_of_switch(environ, Place(), report)
-    root = files.document(file, report)
+    root = files.resolved(file, report, environ=environ)
     if root is None:
-        raise ConfigError(report.sorted_faults())
+        raise ConfigError(report.sorted_faults(), read=files.configuration(""))
     root = with_current_keys(root, report, is_run=True)
     entries = _top_entries(root, report)
     section = _cluster_section(root, entries.get("clusterConfig"), report)
@@ -152,9 +158,11 @@ def load_cluster(
         folder=folder,
         links=files.links,
         environ=environ,
+        env_files=EnvFiles(files, report),
         report=report,
     )
-    agents = agents_on_hosts(_managed_agents(entries.get("agents"), report), context.hosts, report)
+    included = read_includes(entries.get("include"), files, environ=environ, report=report)
+    agents = agents_on_hosts(_managed_agents(entries, included, report), context.hosts, report)
     types = [agent.agent_type for agent in agents]
     actors = read_actors(section, context.hosts, agent_types=types, folder=folder, links=files.links, report=report)
     etcd = _etcd(agents, context)
@@ -180,21 +188,33 @@ def load_cluster(
     if balancer is not None:
         read += [balancer.file] if files.has(balancer.file) else []
         reports.append(balancer.report)
-    # Their faults are in the reports already.
-    documents = [root, *filter(None, (files.document(other, Report(file=str(other))) for other in read[1:]))]
     spec = replace(
         _on_hosts(spec, section, context),
         metrics=metrics,
         api=api,
         notify=notify,
-        digest=digest_of(documents),
+        digest=_digest(files, [*read, *(each.file for each in included)]),
         actors=actors,
     )
     configuration = files.configuration(spec.digest)
     if faults := [fault for each in reports for fault in each.sorted_faults()]:
-        raise ConfigError(tuple(faults), replace(spec, lacks=tuple(fault.message for fault in faults)), configuration)
-    warnings = tuple(line for each in reports for line in each.warning_lines())
-    return LoadedCluster(spec=spec, files=tuple(read), configuration=configuration, warnings=warnings)
+        lacking = replace(spec, lacks=tuple(fault.message for fault in faults))
+        raise ConfigError(tuple(faults), lacking, configuration, read=configuration)
+    return LoadedCluster(
+        spec=spec,
+        files=tuple(read),
+        configuration=configuration,
+        warnings=tuple(line for each in reports for line in each.warning_lines()),
+        included=tuple(each.file for each in included),
+    )
+
+
+def _digest(files: ConfigFiles, read: list[Path]) -> str:
+    """Return the digest of the files as they are written: the values of their variables may differ between hosts."""
+    # Their faults are in the reports already.
+    root, *others = (files.document(file, Report(file=str(file))) for file in read)
+    leading = None if root is None else with_current_keys(root, Report(file=""), is_run=True)
+    return digest_of(filter(None, (leading, *others)))
 
 
 def _etcd(agents: tuple[AgentSection, ...], context: _Context) -> EtcdAgent | None:
@@ -261,17 +281,24 @@ def _balancer_file(
 
 
 def _top_entries(root: yaml.Node, report: Report) -> dict[str, KeyEntry]:
-    entries = read_entries(root, ("clusterConfig", "agents", "loadBalancerConfig"), report=report, path="")
+    known = ("clusterConfig", "agents", "agentDefaults", "include", "loadBalancerConfig")
+    entries = read_entries(root, known, report=report, path="")
     entries = {key: entry for key, entry in entries.items() if not is_null(entry.node)}
     # One fault is enough for a misspelt key, and for a root that is not a mapping.
-    if isinstance(root, yaml.MappingNode) and "agents" not in entries and "agents" not in report.misspelt:
+    if isinstance(root, yaml.MappingNode) and {"agents", "include"}.isdisjoint({*entries, *report.misspelt}):
         report.fault(place_of(root, "agents"), "missing; list the agents of the cluster, or write [] for none")
     return entries
 
 
-def _managed_agents(entry: KeyEntry | None, report: Report) -> tuple[AgentSection, ...]:
-    agents = read_agents(entry, report)
+def _managed_agents(
+    entries: Mapping[str, KeyEntry], included: tuple[Included, ...], report: Report
+) -> tuple[AgentSection, ...]:
+    defaults = read_defaults(entries.get("agentDefaults"), report)
+    agents = read_agents(entries.get("agents"), report, defaults)
+    for each in included:
+        agents += read_agents(each.agents, report.about(str(each.file)), defaults)
     check_unique(agents, report)
+    check_job_count(agents, report)
     return agents
 
 
@@ -356,8 +383,10 @@ def _specs(agents: tuple[AgentSection, ...], etcd: EtcdAgent | None, context: _C
     depends_on = check_dependencies(agents, context.report, hosts=context.hosts.names)
     specs = []
     for agent in agents:
+        check_job(agent, context.report)
         if not agent.is_builtin_balancer:
             check_store_keys(agent, context.report, may_be_pinned=True)
+        if not agent.is_builtin_balancer and "schedule" not in agent.section.entries:
             check_supervision(agent, context.report)
             check_probe(agent, context.report)
         # Every host uses etcd, so every specification has its agent, even where etcd does not run.
@@ -390,7 +419,13 @@ def _spec(
         depends_on=depends_on,
         tls=tls,
     )
-    spec = replace(spec, host_name=registered_host(agent, _own_etcd_host(etcd, context.hosts)))
+    secrets = context.env_files.secrets_of(agent)
+    spec = replace(
+        spec,
+        host_name=registered_host(agent, _own_etcd_host(etcd, context.hosts)),
+        secrets=secrets.variables,
+        missing_env_file=secrets.missing_file,
+    )
     spec = with_release(spec, folder, context.links)
     if etcd is not None and agent is etcd.agent:
         spec = with_derived_arguments(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from difflib import SequenceMatcher
-from pathlib import Path
 from typing import Final
 
 import yaml
@@ -24,7 +23,7 @@ def difference(old: Configuration, new: Configuration) -> tuple[str, ...]:
 
     Files are compared by name, as a configuration may have moved to another folder.
     """
-    before, after = ({Path(name).name: name for name in each.files} for each in (old, new))
+    before, after = old.by_name, new.by_name
     found: list[str] = []
     for name in dict.fromkeys((*before, *after)):
         one, other = old.files.get(before.get(name, ""), b""), new.files.get(after.get(name, ""), b"")

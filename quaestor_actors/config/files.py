@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import glob
+import hashlib
 import os
-from itertools import islice
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from quaestor_actors.config.keys.variables import with_variables
 from quaestor_actors.config.locate import configuration_file, leading_file, warn_of_unread
 from quaestor_actors.config.yaml.document import document_of, read_bytes
-from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, usual_name
 from quaestor_actors.files.folder_names import links_in, stable_name, still_there
+from quaestor_actors.files.paths import absolute
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Container, Mapping
 
     import yaml
 
@@ -34,7 +38,16 @@ class ConfigFiles:
         """Relative paths start here."""
         self.links: Mapping[str, str] = links_in(self.folder)
         """The links in its path, each with the folder behind it."""
+        self.secret_files: Mapping[str, bytes] = {}
+        """The secrets as they were, which count before those that are there now."""
         self._contents: dict[Path, bytes] = {}
+        self._secrets: dict[str, bytes] = {}
+        self._watched: dict[str, None] = {}
+
+    @property
+    def size(self) -> int:
+        """The bytes of all documents so far."""
+        return sum(map(len, self._contents.values()))
 
     def leading(self, file_name: str) -> Path:
         """Return the leading file, which need not exist.
@@ -60,19 +73,78 @@ class ConfigFiles:
         """Warn of unread files that a user may take for `file`."""
         warn_of_unread(file, file_name, report)
 
-    def document(self, file: Path, report: Report) -> yaml.Node | None:
-        """Return the root node of a file; as `read_document`."""
+    def matching(self, pattern: str) -> list[Path]:
+        """Return the files that a pattern of `include` names, in the order of their names, and watch for others."""
+        self._watched[self._pattern(pattern)] = None
+        return self._on_disk(pattern)
+
+    def unread_beside(self, read: Container[Path], pattern: str) -> list[Path]:
+        """Return the files of a wider pattern that are not read."""
+        return [file for file in self._on_disk(pattern) if file not in read]
+
+    def _pattern(self, pattern: str) -> str:
+        return absolute(Path(glob.escape(str(self.folder)), pattern))
+
+    def _on_disk(self, pattern: str) -> list[Path]:
+        found = sorted(glob.glob(pattern, root_dir=self.folder))  # noqa: PTH207 - Path.glob takes hidden files, too
+        return [self.directory / name for name in found if self._may_be_included(self.folder / name)]
+
+    def _may_be_included(self, file: Path) -> bool:
+        is_own = usual_name(file.name) in {CLUSTER_FILE, LOAD_BALANCER_FILE}
+        return not is_own or Path(absolute(file.parent)) != self.folder
+
+    def watch(self, path: str) -> None:
+        """Count a change of a file as a change of the configuration."""
+        self._watched[glob.escape(path)] = None
+
+    def take_secret_file(self, path: str, content: bytes) -> bytes:
+        """Note the content of an `envFile` as a part of the configuration, and return it."""
+        self._secrets[path] = content
+        return content
+
+    def resolved(
+        self, file: Path, report: Report, *, environ: Mapping[str, str], may_be_empty: bool = False
+    ) -> yaml.Node | None:
+        """Return the root node of a file with the values of its variables; None: it is empty, or has a fault."""
+
+        def value_of(name: str) -> str | None:
+            former = self.secret_files.get(name)
+            value = environ.get(name) if former is None else os.fsdecode(former)
+            self._secrets[name] = os.fsencode(value or "")
+            return value
+
+        before = len(report.faults)
+        root = self.document(file, report, may_be_empty=may_be_empty)
+        root = None if root is None else with_variables(root, value_of, report)
+        # Without its variables, the file would have further faults that follow from that.
+        return root if len(report.faults) == before else None
+
+    def document(self, file: Path, report: Report, *, may_be_empty: bool = False) -> yaml.Node | None:
+        """Return the root node of a file as it is written; as `document_of`."""
         if file not in self._contents:
             content = read_bytes(file, report)
             if content is None:
                 return None
             self._contents[file] = content
-        return document_of(self._contents[file], report)
+        return document_of(self._contents[file], report, may_be_empty=may_be_empty)
 
     def configuration(self, digest: str) -> Configuration:
         """Return what was read, for the history."""
-        contents = {str(self.folder / file.name): content for file, content in self._contents.items()}
-        return Configuration(files=contents, folder=str(self.folder), links=self.links, digest=digest)
+        secrets = dict(sorted(self._secrets.items()))
+        return Configuration(
+            files={self._name_of(file): content for file, content in self._contents.items()},
+            folder=str(self.folder),
+            links=self.links,
+            digest=digest,
+            secrets=secrets,
+            secrets_digest=hashlib.sha256(repr(secrets).encode()).hexdigest()[:32] if secrets else "",
+            watched=tuple(self._watched),
+        )
+
+    def _name_of(self, file: Path) -> str:
+        """Return the absolute path of a file, through the folder's stable name."""
+        is_inside = file.is_relative_to(self.directory)
+        return absolute(self.folder / file.relative_to(self.directory) if is_inside else file)
 
 
 class FormerFiles(ConfigFiles):
@@ -82,7 +154,11 @@ class FormerFiles(ConfigFiles):
         """Take the files from the history."""
         self.directory = self.folder = Path(configuration.folder)
         self.links = still_there(configuration.links)
+        self.secret_files = configuration.secrets
         self._contents = {Path(name): content for name, content in configuration.files.items()}
+        self._secrets, self._watched = {}, {}
+        self._is_carried = not configuration.digest
+        """The files come from another host, and are not written yet. The files that they include are on the disk."""
 
     def leading(self, file_name: str) -> Path:  # noqa: ARG002 - overrides
         """Return the leading file."""
@@ -90,7 +166,15 @@ class FormerFiles(ConfigFiles):
 
     def second(self, file_name: str) -> Path:
         """Return the other file, or its usual name if there was none."""
-        return next(islice(self._contents, 1, None), self.folder / file_name)
+        found = (file for file in self._contents if file.parent == self.folder and usual_name(file.name) == file_name)
+        return next(found, self.folder / file_name)
+
+    def _on_disk(self, pattern: str) -> list[Path]:
+        if self._is_carried:
+            return super()._on_disk(pattern)
+        parts = Path(self._pattern(pattern)).parts
+        found = (file for file in self._contents if len(file.parts) == len(parts) and self._may_be_included(file))
+        return sorted((file for file in found if all(map(fnmatchcase, file.parts, parts))), key=str)
 
     def has(self, file: Path) -> bool:
         """Return whether there was a file."""

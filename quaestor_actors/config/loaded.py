@@ -23,3 +23,5 @@ class LoadedCluster:
     """Their content, for the history."""
     warnings: tuple[str, ...] = ()
     """The warnings in file order; each starts with `file:line:column: path: `."""
+    included: tuple[Path, ...] = ()
+    """The files that `include` has added."""

@@ -15,7 +15,7 @@ from difflib import SequenceMatcher
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.yaml.report import one_line
+from quaestor_actors.config.yaml.report import Place, one_line
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, usual_name
 from quaestor_actors.errors import ConfigError, ConfigFault
 from quaestor_actors.files.paths import is_file
@@ -186,7 +186,7 @@ def warn_of_unread(file: Path, file_name: str, report: Report) -> None:
 
 def _warn(report: Report, message: str) -> None:
     """Add a warning about the file as a whole."""
-    report.warnings.append((0, 0, f"{report.file}: {one_line(message)}"))
+    report.warn(Place(), one_line(message))
 
 
 def files_to_watch(files: tuple[Path, ...], *file_names: str) -> tuple[Path, ...]:

@@ -27,7 +27,20 @@ class Configuration:
     """The links in the path of the folder, the last one first, each with the folder behind it: the release."""
     digest: str = ""
     """That of `ClusterSpec`; empty: nobody has read these files yet."""
+    secrets: Mapping[str, bytes] = field(default_factory=dict, repr=False)
+    """The content of each `envFile` by its absolute path, and the value of each `{env:NAME}` by its name. The history
+    does not write them down."""
+    secrets_digest: str = ""
+    """A digest of the secrets, which may differ from host to host; empty: there are none."""
+    watched: tuple[str, ...] = ()
+    """Patterns of further files whose change or creation is a change of the configuration."""
+
+    @property
+    def by_name(self) -> dict[str, str]:
+        """The absolute path of each file, by its path within the folder."""
+        return {path.removeprefix(f"{self.folder.rstrip('/')}/"): path for path in self.files}
 
     def is_like(self, other: Configuration) -> bool:
         """Return whether both make the same cluster. Comments and spaces do not count."""
-        return (self.digest, self.folder, self.links) == (other.digest, other.folder, other.links)
+        is_same_place = (self.folder, self.links) == (other.folder, other.links)
+        return is_same_place and (self.digest, self.secrets_digest) == (other.digest, other.secrets_digest)

@@ -46,6 +46,12 @@ class Event(Crossing):
     """A process of the member has ended unexpectedly, or could not be started."""
     restarts: int | None = None
     """How often a member has been restarted since it was last started on request."""
+    run: int | None = None
+    """The number of a job's run."""
+    exit_code: int | None = None
+    """Of that run."""
+    duration_s: float | None = None
+    """Of that run."""
 
 
 def to_document(event: Event) -> dict[str, Any]:
@@ -68,9 +74,9 @@ def from_document(document: object) -> Event:
     known |= {"at": float(document["at"]), "kind": EventKind(document["kind"])}
     event = Event(**known)
     texts = (event.subject, event.after, event.reason)
-    numbers = (event.pid, event.incarnation, event.restarts)
+    numbers = (event.pid, event.incarnation, event.restarts, event.run, event.exit_code)
     if not all(isinstance(text, str) for text in (*texts, event.before or "")):
         raise TypeError("a field must be a text")
-    if not all(isinstance(number, int | None) for number in numbers):
+    if not all(isinstance(number, int | None) for number in numbers) or not isinstance(event.duration_s, float | None):
         raise TypeError("a field must be a number")
     return event if isinstance(event.failed, bool | None) else replace(event, failed=None)

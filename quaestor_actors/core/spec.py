@@ -81,6 +81,26 @@ class IncidentKind(StrEnum):
     """A configuration was refused, or its trial has failed."""
     CERTIFICATE = "certificate"
     """A certificate has expired, or expires soon."""
+    JOB_FAILED = "job_failed"
+    """A run of a job has failed, or was missed."""
+
+
+class MissedRuns(StrEnum):
+    """What follows if a job could not run at its time, because the cluster or the machine did not run."""
+
+    SKIP = "skip"
+    CATCH_UP = "catch_up"
+    """It runs once as soon as it can, however many times it has missed."""
+
+
+class OverlappingRuns(StrEnum):
+    """What follows if a job is due while it still runs."""
+
+    SKIP = "skip"
+    QUEUE = "queue"
+    """One more run follows when the present one has ended."""
+    REPLACE = "replace"
+    """The present run is stopped, and the next one follows."""
 
 
 class Condition(StrEnum):
@@ -144,6 +164,20 @@ class OutputSpec:
     """The size at which it is rotated; 0 means never."""
     files: int = 5
     """How many rotated files are kept."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobSpec:
+    """When a job runs."""
+
+    schedule: str | None = None
+    """The five fields of cron; None: it runs only when an operator asks."""
+    time_zone: str | None = None
+    """A name of the IANA database; None: the zone of the machine."""
+    missed: MissedRuns = MissedRuns.SKIP
+    overlapping: OverlappingRuns = OverlappingRuns.SKIP
+    max_run_s: float | None = None
+    """A run that takes longer is stopped, and has failed; None: there is no limit."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -234,6 +268,12 @@ class AgentSpec:
     links: tuple[tuple[str, str], ...] = field(default=(), compare=False)
     """With `release`: the links in the path of the configuration, the last one first, each with the folder behind it
     when the configuration was read."""
+    secrets: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    """The variables from `envFile`. They reach the members unchanged, and nothing shows their values."""
+    missing_env_file: str | None = None
+    """An `envFile` that was missing when the configuration was read. No member starts without it."""
+    job: JobSpec | None = None
+    """When its one member runs; None: it is a service, whose members run all the time."""
 
     @property
     def is_builtin_balancer(self) -> bool:

@@ -167,11 +167,11 @@ class FakeProcesses:
 
     def exit(self, process: FakeProcess, code: int = 0) -> None:
         """Let a process exit by itself; no effect if it has ended."""
-        self._end(process, Ending(reason=f"exited with code {code}", normal=code == 0))
+        self._end(process, Ending(reason=f"exited with code {code}", normal=code == 0, code=code))
 
     def crash(self, process: FakeProcess, number: signal.Signals = signal.SIGSEGV) -> None:
         """Let a process die by a signal from outside; no effect if it has ended."""
-        self._end(process, Ending(reason=f"killed by {number.name}", normal=False))
+        self._end(process, Ending(reason=f"killed by {number.name}", normal=False, code=128 + number))
 
     def send(self, process: FakeProcess, number: signal.Signals) -> None:
         """Send a signal to one process.

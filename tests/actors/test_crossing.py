@@ -32,6 +32,7 @@ from quaestor_actors.core import crossing
 from quaestor_actors.core.crossing import Crossing, restored, trouble_with
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts.finding import ActorStanding, Trouble
+from quaestor_actors.core.job.record import Run
 from quaestor_actors.core.operator.plan import Plan
 from quaestor_actors.core.operator.scaling import Unscalable
 from quaestor_actors.core.spec import ApplyChanges
@@ -78,6 +79,7 @@ NAMES = {
     "OutputPosition": OutputPosition,
     "Event": Event,
     "Plan": Plan,
+    "Run": Run,
     "Unscalable": Unscalable,
     "ActorStanding": ActorStanding,
     "Trouble": Trouble,
@@ -230,7 +232,8 @@ def test__message__arrives_unchanged(kind: type[Crossing], version: int) -> None
 def test__message_to_version_1__lacks_the_parts_that_it_does_not_know() -> None:
     message = example(status_messages.StatusReply)
     found = loaded(wire.dumps(message, 1))
-    assert found == dataclasses.replace(message, tree=dataclasses.replace(message.tree, change=None))
+    members = tuple(dataclasses.replace(member, job=None) for member in message.tree.members)
+    assert found == dataclasses.replace(message, tree=dataclasses.replace(message.tree, change=None, members=members))
 
 
 @pytest.mark.parametrize("version", [wire.UNHEARD, 1, 2])

@@ -69,8 +69,10 @@ OF_AGENTS: dict[str, Any] = {
     "shutdown_action": ShutdownAction.NONE,
     "places": ("/srv/nowhere",),
     "links": (("/srv/current", "/srv/42"),),
+    "secrets": (("PASSWORD", "new"),),
+    "missing_env_file": "/srv/nowhere.env",
 }
-"""Another value for each field of an agent, except those of floating agents."""
+"""Another value for each field of an agent, except those of floating agents and jobs."""
 
 OF_FLOATING = {"hosts", "floating", "numbers", "tokens"}
 
@@ -139,7 +141,7 @@ def here(tree: SimpleTree) -> dict[int, Registration]:
 
 
 def test__every_field_of_an_agent__is_covered_by_the_changes() -> None:
-    assert {field.name for field in fields(AgentSpec)} - OF_FLOATING == OF_AGENTS.keys()
+    assert {field.name for field in fields(AgentSpec)} - OF_FLOATING - {"job"} == OF_AGENTS.keys()
 
 
 @pytest.mark.parametrize("name", CHANGES)

@@ -20,6 +20,7 @@ VALUES: dict[str, dict[str, Any]] = {
     "/v1/drain": {"select": "Sleeper/1"},
     "/v1/explain": {"select": "Sleeper"},
     "/v1/restart": {"select": ["Sleeper/1", "Sleeper/2"], "rolling": True},
+    "/v1/run-now": {"select": "Sleeper"},
     "/v1/scale": {"agent": "Sleeper", "count": 3, "wait": 30},
     "/v1/start": {"select": "all", "wait": 30},
     "/v1/stop": {"select": "Sleeper/2"},
@@ -27,8 +28,8 @@ VALUES: dict[str, dict[str, Any]] = {
 }
 """The values that an operation needs, by its path."""
 
-REFUSED = {"/v1/abort", "/v1/promote", "/v1/rollback"}
-"""These need a configuration on trial, or a former one."""
+REFUSED = {"/v1/abort", "/v1/promote", "/v1/rollback", "/v1/run-now"}
+"""These need a configuration on trial, a former one, or a job."""
 
 
 def expect_described(api: ApiClient, method: str, path: str, values: dict[str, Any]) -> int:

@@ -182,6 +182,7 @@ def test__json__has_a_version_and_stable_fields() -> None:
         "failing_since": None,
         "beside": "",
         "is_changed": False,
+        "job": None,
         "has_failed_lately": False,
     }
     assert set(document["actors"][0]) == {"name", "parent", "state", "reason", "pid", "restarts", "since", "for_s"}

@@ -35,7 +35,10 @@ def agent_faults(folder: Path, keys: str) -> list[str]:
     ("keys", "expected"),
     [
         ("agentTyp: x", "5:5: agents[0].agentTyp: unknown key (did you mean agentType?)"),
-        ("<<: {}", "5:5: agents[0].<<: YAML 1.2 has no merge key `<<`; write the keys out"),
+        (
+            "<<: {}",
+            "5:5: agents[0].<<: YAML 1.2 has no merge key `<<`; use agentDefaults, or write the keys out",
+        ),
         ("EXECUTABLEPATH: x", "5:5: agents[0].EXECUTABLEPATH: duplicate key; it is already in line 4"),
         ("processCount: abc", "5:19: agents[0].processCount: expected a whole number, found text 'abc'"),
         ("processCount: 4.5", "5:19: agents[0].processCount: expected a whole number, found the number 4.5"),

@@ -22,6 +22,7 @@ from support.config_fuzz_documents import good_values
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, actors, load_balancer, load_cluster
 from quaestor_actors.config.keys.models import (
+    JOB_KEYS,
     KINDS,
     ActorKeys,
     AgentKeys,
@@ -106,18 +107,23 @@ VALUES: dict[str, list[Any]] = {
     "dns": [{"port": 5354}],
     "domain": ["services.internal"],
     "endpoints": [["10.0.0.9:2379"]],
+    "envFile": ["variables"],
     "failedChange": ["pause"],
     "from": ["x@y"],
     "hosts": [{"a1": {"address": "127.0.0.1"}}, ["a1"]],
     "incidents": [["given_up"]],
     "mail": [MAIL, {**MAIL, "port": 25}],
     "metrics": [{"port": 9151}],
+    "missedRuns": ["catch_up"],
+    "overlappingRuns": ["queue"],
     "password": ["{secret:second}"],
     "privateKeyFile": ["own.key", "copy.key"],
     "ranking": ["original"],
     "requires": [["camera"]],
+    "schedule": ["@daily"],
     "settings": [{"size": 1}],
     "storePasswordFile": ["password", "copy"],
+    "timeZone": ["Europe/Berlin"],
     "tokensFile": ["tokens"],
     "url": ["http://x"],
     "webhook": [{"url": "http://x"}, {"url": "http://y"}],
@@ -132,6 +138,7 @@ BESIDE: dict[str, dict[str, Any]] = {
     "clientPrivateKeyFile": {"clientCertificate": "own.pem"},
     "enforceMutualTls": {"certificate": "own.pem", "privateKeyFile": "own.key"},
     "mail": {"program": None, "secretsFile": "secrets"},
+    **{key: {"schedule": "@daily"} for key in JOB_KEYS},
     "periodSeconds": {"intensity": 5},
     "privateKeyFile": {"certificate": "own.pem"},
     "probeCommand": {"probe": "exec"},
@@ -162,6 +169,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     tokens = b"bot read " + b"t" * 32
     for name, content in (("cookie", b"c" * 32), ("password", b"secret"), ("tokens", tokens), ("secrets", secrets)):
         (folder / name).write_bytes(content)
+    (folder / "variables").write_text("A=1")
     for name, other in (("own.pem", "copy.pem"), ("own.key", "copy.key"), ("cookie", "copy")):
         shutil.copy(folder / name, folder / other)
     for file in folder.iterdir():

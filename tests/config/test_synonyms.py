@@ -49,7 +49,14 @@ def test__unknown_key__fault_lists_only_a_few_keys() -> None:
 
 
 def test__table__has_only_known_keys__and_hides_none() -> None:
-    names = {"clusterConfig", "agents", "loadBalancerConfig", *(name for kind in KINDS for name in kind.names())}
+    names = {
+        "clusterConfig",
+        "agents",
+        "agentDefaults",
+        "include",
+        "loadBalancerConfig",
+        *(name for kind in KINDS for name in kind.names()),
+    }
     assert synonyms._KEYS.keys() <= names
     for kind in KINDS:
         for name in kind.names():

@@ -79,12 +79,6 @@ def test__misspelt_placeholder__is_reported_with_the_right_one(tmp_path: Path, w
     ]
 
 
-@pytest.mark.parametrize("keys", ["commandLineArguments: '{env:HOME}'", "environmentVariables: {A: '{env:HOME}'}"])
-def test__variable_as_a_placeholder__is_reserved(tmp_path: Path, keys: str) -> None:
-    with pytest.raises(ConfigError, match=r"\{env:HOME\} is not available yet; "):
-        warnings(tmp_path, keys)
-
-
 def test__references_to_variables__are_not_replaced(tmp_path: Path) -> None:
     keys = "environmentVariables: {PATH: '$PATH:/x', A: '${HOME}/a', B: '$A', C: 'pa$$word', D: '$ecret', E: $1}"
     assert warnings(tmp_path, keys) == [

@@ -46,6 +46,7 @@ _TEXTS += [
     "least_loaded",
     "m:T",
     "original",
+    *("*/5 * * * *", "@daily", "manual", "UTC", "catch_up", "skip", "queue", "{env:UNSET:-5}"),
 ]
 _LISTS: list[Any] = [[5161], [5161, 5162], ["Worker"], ["A", "B"], ["127.0.0.1"], ["127.0.0.1:2379"], []]
 _LISTS += [["a1"], ["a1", "a2"], ["10.0.0.0/24"], ["given_up", "host_lost"], ["ops@example.org"]]

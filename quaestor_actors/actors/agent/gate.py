@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.adapters.members import start_needs
@@ -46,9 +47,13 @@ class AgentGate:
         self._has_dependencies = True
         return () if self.missing else (GateOpened(),)
 
-    def look(self, spec: AgentSpec) -> tuple[Event, ...]:
-        """Look whether the machine has what a start needs; call this before members may start, and at `WAKE_KEY`."""
-        before, self.missing = self.missing, self._owner.outside.make(start_needs.lacking, spec)
+    def look(self, spec: AgentSpec, *, former: AgentSpec | None = None) -> tuple[Event, ...]:
+        """Look whether the machine has what a start needs; call this before members may start, and at `WAKE_KEY`.
+
+        During a trial, members may start if the machine has everything for either specification.
+        """
+        lacking = partial(self._owner.outside.make, start_needs.lacking)
+        before, self.missing = self.missing, "" if former is not None and not lacking(former) else lacking(spec)
         self._owner.wake_at(WAKE_KEY, self._owner.outside.clock() + LOOK_EVERY_S if self.missing else None)
         if self.missing == before:
             return ()

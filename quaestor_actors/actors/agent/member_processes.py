@@ -32,6 +32,7 @@ from quaestor_actors.core.member.state import (
     beside,
     own_name,
 )
+from quaestor_actors.core.operator.secrets import without_values
 from quaestor_actors.core.probe import ProbeKind, can_tell_apart
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec, Slot
@@ -141,7 +142,7 @@ class MemberProcesses:
             return self._environment
         from quaestor_actors.core.xds.bootstrap import FILE_VARIABLE, VARIABLE, variable_of  # noqa: PLC0415
 
-        if {FILE_VARIABLE, VARIABLE} & {*self._environment, *dict(launch.environment)}:
+        if {FILE_VARIABLE, VARIABLE} & {*self._environment, *dict(launch.environment), *dict(launch.secrets)}:
             return self._environment
         return {**self._environment, **variable_of(self.control_plane, member)}
 
@@ -253,6 +254,7 @@ class MemberProcesses:
             incarnation=incarnation,
             reason=ending.reason,
             normal=ending.normal,
+            code=ending.code,
             left=self._left_by(member_id, incarnation) if ending.normal else "",
         )
         output = self._outputs.take_last(member_id)
@@ -266,10 +268,12 @@ class MemberProcesses:
     def _explained(self, fact: ProcessExited, ending: Ending, output: LastOutput) -> ProcessExited:
         try:
             reason = output.explained(ending)
-            if fact.normal:
+            if fact.normal and self.spec.job is None:
                 return replace(fact, reason=reason)
-            error = output.error(ending, now=self._outside.wall_clock())
-            return replace(fact, reason=reason, error=error, output=output.line())
+            error = "" if fact.normal else output.error(ending, now=self._outside.wall_clock())
+            # A reason goes on to events, alerts and the API, and programs quote their settings in errors.
+            error, line = (without_values(text, dict(self.spec.secrets).values()) for text in (error, output.line()))
+            return replace(fact, reason=reason, error=error, output=line)
         finally:
             output.close()
 

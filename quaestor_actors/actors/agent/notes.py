@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.actors.base import TreeActor
@@ -26,6 +27,8 @@ class AgentNotes:
         self._restarts = Tally(state_path.with_name(restarts_file(agent)))
         self._written = Group()
         self._has_failed = False
+        self.is_job = False
+        """The events of a job are about its runs, and none of these is a restart."""
 
     @property
     def is_behind(self) -> bool:
@@ -51,6 +54,8 @@ class AgentNotes:
         else:
             self._has_failed = False
         before, self._written = self._written, group
+        if self.is_job:
+            before = replace(before, members=group.members)
         for name, kind in restart_kind.restarts_between(before, group):
             number = int(name.rpartition("/")[2])
             self._restarts.add((number - 1) * len(restart_kind.KINDS) + restart_kind.KINDS.index(kind))

@@ -11,8 +11,9 @@ import signal
 from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
+from pathlib import Path
 from types import MappingProxyType
-from typing import Any, assert_never
+from typing import TYPE_CHECKING, Any, assert_never
 
 from thespian.actors import ActorAddress
 
@@ -61,6 +62,7 @@ from quaestor_actors.core.agent.state import (
     StartAll,
     StopAll,
 )
+from quaestor_actors.core.hosts.grants import JobRecord
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import (
     CHECKED,
@@ -89,6 +91,9 @@ from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, ShutdownAction
 from quaestor_actors.core.tree.cluster_agents import AgentReport
 
+if TYPE_CHECKING:
+    from quaestor_actors.actors.agent.job_runs import JobRuns
+
 DEADLINES = "deadlines"
 ROUND = "round"
 LONGEST_ROUND_S = 10.0
@@ -102,6 +107,8 @@ class _Reported:
     report: AgentReport
     grant: int
     command: int
+    job: view.JobView | None
+    record: JobRecord | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,11 +129,14 @@ class AgentSupervisor(CarriedActor):
     _remains: MemberRemains
     _notes: AgentNotes
     _ring: EventRing
+    _log_directory: Path
 
     def __init__(self) -> None:
         """Begin with nothing; `StartAgent` brings everything."""
         super().__init__()
         self._group = Group()
+        self._job: JobRuns | None = None
+        """None: the agent is a service."""
         self._ends: list[MemberEnd] = []
         self._prober: ProberAt | None = None
         self._grant = 0
@@ -158,6 +168,8 @@ class AgentSupervisor(CarriedActor):
             case CommandMembers():
                 self._command = message.number
                 self._apply(*self._look_at_needs(), *events_of(message))
+            case JobRecord():
+                self._take_record(message)
             case RegistryAt():
                 self._registrations.introduce(message.registry, message.introduction, self._all_registrations())
             case ProberAt():
@@ -240,11 +252,35 @@ class AgentSupervisor(CarriedActor):
         )
         self._processes.control_plane = message.plan.control_plane
         self._remains = MemberRemains(self, tag=str(message.state_path), on_gone=lambda: self._carry_out((), ()))
+        self._log_directory = message.log_directory
+        self._follow_schedule()
         closed = self._look_at_gate()
         self._adopt(StartAll(gate_open=self._gate.is_open, fresh=message.fresh), *closed)
         self._look_at_members()
         self.shared(HostWatch).follow_folder(self, message.state_path.parent, self._look_at_members, with_names=True)
         self.send(self.parent, Ready(identity=self.identity, pid=os.getpid()))
+
+    # Jobs
+
+    def _follow_schedule(self) -> None:
+        """Run by the clock from now on if the plan is that of a job, and else no longer."""
+        spec = self._spec.job
+        self._notes.is_job = spec is not None
+        if (spec is None) != (self._job is None):
+            self._job, self._reported_members = None, None
+        if spec is None:
+            return
+        if self._job is None:
+            # Few clusters have jobs, and the libraries for them take memory.
+            from quaestor_actors.actors.agent.job_runs import JobRuns  # noqa: PLC0415
+
+            self._job = JobRuns(self, self._spec.agent_type, log_directory=self._log_directory, ring=self._ring)
+        self._job.take(self._plan, spec)
+
+    def _take_record(self, stored: JobRecord) -> None:
+        if self._job is not None:
+            self._job.take_stored(stored)
+            self._apply(DeadlinesDue())
 
     # The prober
 
@@ -361,7 +397,8 @@ class AgentSupervisor(CarriedActor):
 
     def _look_at_gate(self) -> tuple[Event, ...]:
         # If only the new specification lacks something, its trial fails, and members go on with the last good one.
-        return self._gate.look(self._plan.former or self._spec)
+        # If only the former one lacks something, the new one is the remedy.
+        return self._gate.look(self._spec, former=self._plan.former)
 
     def _configure(self, message: ConfigureAgent) -> None:
         plan = message.plan
@@ -370,6 +407,7 @@ class AgentSupervisor(CarriedActor):
         self._processes.spec = self._spec
         self._processes.control_plane = plan.control_plane
         self._grant = plan.grant
+        self._follow_schedule()
         reconfiguration = self._specs.reconfiguration()
         if message.by:
             reconfiguration = replace(reconfiguration, added=f"added by {message.by}", gone=f"removed by {message.by}")
@@ -410,11 +448,8 @@ class AgentSupervisor(CarriedActor):
         due = list(effects)
         while pending or due:
             if pending:
-                at, moment = moment or self._moment(), None
-                free = self.shared(HostStarts).free if self._plan.rules.takes_turns else None
-                self._group, caused = group.decide(
-                    self._group, pending, at.now, self._plan.rules, at.draw, free_starts=free
-                )
+                self._group, caused = self._decide(pending, moment or self._moment())
+                moment = None
                 self._note_starts()
                 pending.clear()
                 due.extend(caused)
@@ -434,9 +469,19 @@ class AgentSupervisor(CarriedActor):
             self._registrations.update(self._all_registrations())
         self._is_checked_as_before = self._group.trial.keeps_former_check
         self._report()
-        self.wake_at(DEADLINES, group.next_deadline(self._group))
+        times = [group.next_deadline(self._group)]
+        if self._job is not None:
+            self._job.write_events(self._group)
+            times.append(self._job.next_look())
+        self.wake_at(DEADLINES, min((at for at in times if at is not None), default=None))
         if is_stopping and have_stopped and self._remains.are_gone:
             self._end()
+
+    def _decide(self, events: Iterable[Event], at: _Moment) -> group.Step:
+        if self._job is not None:
+            return self._job.decide(self._group, events, at.now, at.draw)
+        free = self.shared(HostStarts).free if self._plan.rules.takes_turns else None
+        return group.decide(self._group, events, at.now, self._plan.rules, at.draw, free_starts=free)
 
     def _note_starts(self) -> None:
         """Let other agents start members when those of this one serve."""
@@ -571,15 +616,21 @@ class AgentSupervisor(CarriedActor):
         members, beside_them = self._group.members, self._group.beside
         is_complete, known = self._reported_members is None, self._reported_members or {}
         second = self._reported_beside
+        reported = _Reported(
+            report=self._gate.report_of(self._group),
+            grant=self._grant,
+            command=self._command,
+            job=None if self._job is None else self._job.view,
+            record=None if self._job is None else self._job.wish,
+        )
         # Each member's reason names what the machine lacks.
-        is_same = self._gate.missing == self._reported_missing
+        is_same = self._gate.missing == self._reported_missing and (self._job is None or reported == self._reported)
         changed = [
             member
             for name, member in members.items()
             if known.get(name) is not member or second.get(name) is not beside_them.get(name) or not is_same
         ]
         gone = tuple(name for name in known if name not in members)
-        reported = _Reported(report=self._gate.report_of(self._group), grant=self._grant, command=self._command)
         if not (is_complete or changed or gone) and reported == self._reported:
             return
         self._reported_members, self._reported_beside, self._reported = dict(members), beside_them, reported
@@ -589,23 +640,25 @@ class AgentSupervisor(CarriedActor):
             agent=self.identity.name,
             incarnation=self.identity.incarnation,
             report=reported.report,
-            members=tuple(
-                view.of_member(
-                    self._gate.explained(member, self._group.configured),
-                    host=self._specs.to_reach(member, self._group).host_name,
-                    epoch_of_zero=zero,
-                    second=beside_them.get(member.member_id),
-                    is_changed=self._group.trial.is_had_by(member),
-                )
-                for member in changed
-            ),
+            members=tuple(self._view_of(member, zero) for member in changed),
             gone=gone,
             is_complete=is_complete,
             grant=self._grant,
             last_command=self._command,
             restarts=tuple(zero + at for at in self._group.restarts),
+            record=reported.record,
         )
         self.send(self.parent, news)
+
+    def _view_of(self, member: Member, epoch_of_zero: float) -> view.MemberView:
+        found = view.of_member(
+            self._gate.explained(member, self._group.configured),
+            host=self._specs.to_reach(member, self._group).host_name,
+            epoch_of_zero=epoch_of_zero,
+            second=self._group.beside.get(member.member_id),
+            is_changed=self._group.trial.is_had_by(member),
+        )
+        return found if self._job is None else self._job.explained(found)
 
     # The end
 

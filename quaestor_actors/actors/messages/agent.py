@@ -11,7 +11,8 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages.supervision import CarriedAddress
 from quaestor_actors.actors.messages.view import MemberView
-from quaestor_actors.core.agent.state import Event, MemberFact, RestartMember, RestartRolling
+from quaestor_actors.core.agent.state import Event, MemberFact, RestartMember, RestartRolling, RunDue
+from quaestor_actors.core.hosts.grants import JobRecord
 from quaestor_actors.core.member.state import (
     DrainRequested,
     Fact,
@@ -46,6 +47,8 @@ class AgentPlan:
     """How many members may take on `spec`; None: all."""
     control_plane: ControlPlane | None = None
     """Where clients in the members find services by xDS; None: they do not get to know."""
+    host: str = ""
+    """The name of this host among several."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,6 +87,8 @@ class Command(StrEnum):
     STOP = "stop"
     RESTART = "restart"
     DRAIN = "drain"
+    RUN_NOW = "run_now"
+    """For jobs alone, so no host of an earlier version gets it."""
     RESTART_ROLLING = "restart_rolling"
 
 
@@ -127,6 +132,8 @@ class AgentChanged:
     """Number of the last command that the agent has carried out. A successor gets the later ones again."""
     restarts: tuple[float, ...] = ()
     """The recent restarts of its members, in seconds since the epoch; only with an intensity."""
+    record: JobRecord | None = None
+    """Of a floating job: the record that the store should have."""
 
 
 def events_of(message: CommandMembers) -> tuple[Event, ...]:
@@ -144,6 +151,8 @@ def events_of(message: CommandMembers) -> tuple[Event, ...]:
             return (RestartRolling(members=names, reason=f"restarted {by}, one after the other"),)
         case Command.DRAIN:
             return tuple(_fact(name, DrainRequested(reason=f"drained {by}")) for name in names)
+        case Command.RUN_NOW:
+            return (RunDue(reason=f"started {by}"),)
         case _:
             assert_never(message.command)
 

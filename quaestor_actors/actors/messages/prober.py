@@ -131,7 +131,7 @@ def probe_plan_of(plan: AgentPlan) -> ProbePlan:
         use_tls=plan.spec.use_tls,
         tls=plan.spec.tls,
         host_name=plan.spec.host_name,
-        environment=plan.spec.environment,
+        environment=(*plan.spec.secrets, *plan.spec.environment),
         working_directory=plan.spec.working_directory,
         links=plan.spec.links,
     )

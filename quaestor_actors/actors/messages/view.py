@@ -14,8 +14,30 @@ from quaestor_actors.core.location import join_address
 
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:
+    from quaestor_actors.core.job.record import Run
     from quaestor_actors.core.member.state import Member
     from quaestor_actors.core.tree.child_actors import Child
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobView(Crossing):
+    """The schedule and the last runs of a job."""
+
+    schedule: str | None
+    """None: it runs only when an operator asks."""
+    time_zone: str
+    next_at: float | None
+    """The next time of its schedule; None: there is none, or it is paused."""
+    paused: bool = False
+    is_due: bool = False
+    """A run waits for its start."""
+    runs: tuple[Run, ...] = ()
+    """The last ones, the oldest first."""
+    verdict: Run | None = None
+    """The last run that has succeeded or failed, or was missed."""
+    succeeded_at: float | None = None
+    totals: tuple[tuple[str, int], ...] = ()
+    """The number of all runs, by their outcome."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,6 +83,16 @@ class MemberView(Crossing):
     """The second process that it has while one takes the place of the other, for people; empty: it has none."""
     is_changed: bool = False
     """It runs with the configuration that is on trial."""
+    job: JobView | None = None
+    """None: it is no job. A job is `serving` while it runs, and else `stopped`; `completed` unless it is paused."""
+
+    @property
+    def shown_state(self) -> str:
+        """The state for people: a job does not serve, and it is not stopped between its runs."""
+        if self.job is None:
+            return self.state
+        at_rest = "paused" if self.job.paused else "idle"
+        return {"starting": "running", "serving": "running", "stopped": at_rest}.get(self.state, self.state)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

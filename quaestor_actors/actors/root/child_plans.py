@@ -200,9 +200,13 @@ class ChildPlans:
             heartbeat_interval_s=self.spec.heartbeat_interval_s,
             grant=grant,
             control_plane=self._control_plane,
+            host=self.spec.host,
         )
         if (change := self.change) is None:
             return plan
+        if agent.job is not None:
+            # A job has no trial: its next run may be a month away.
+            return replace(plan, change=change.number)
         former = former_rules = None
         if change.former is not None:
             known = (each for each in change.former.agents if each.agent_type == agent.agent_type)

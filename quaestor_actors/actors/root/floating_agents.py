@@ -16,9 +16,9 @@ from quaestor_actors.actors.root.child_plans import COORDINATOR, ChildPlans, age
 from quaestor_actors.actors.root.events import RootEvents
 from quaestor_actors.adapters.records.term_file import TermFile
 from quaestor_actors.core.hosts.floating import applied_by_all, floating_of, granted_to, slots_of
-from quaestor_actors.core.hosts.grants import Grant, Leaving, RunningChanged
+from quaestor_actors.core.hosts.grants import Grant, JobRecord, Leaving, RecordsStored, RunningChanged
 from quaestor_actors.core.member.state import AT_REST
-from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.spec import ClusterSpec, Slot
 from quaestor_actors.core.tree.child_actors import ActorState
 
 _AT_REST = frozenset(state.value for state in AT_REST)
@@ -43,6 +43,10 @@ class FloatingAgents:
         """The last grant that each agent has carried out."""
         self._floated: set[str] = set()
         """Agents that float now or floated earlier."""
+        self._stored: Mapping[Slot, JobRecord] = {}
+        """The records of floating jobs, as the store has them."""
+        self._wanted: dict[Slot, JobRecord] = {}
+        """The same, as their supervisors want them."""
         self._last_sent: RunningChanged | None = None
         self._is_leaving = False
         self.view: CoordinationView | None = None
@@ -61,6 +65,10 @@ class FloatingAgents:
         match message:
             case Grant():
                 self._granted(message)
+            case RecordsStored():
+                before, self._stored = self._stored, message.records
+                for slot in (slot for slot, record in self._stored.items() if before.get(slot) != record):
+                    self.send_record(slot.agent)
             case CoordinationReported():
                 self._events.coordination(self.view, message.view)
                 self.view = message.view
@@ -79,10 +87,20 @@ class FloatingAgents:
             if (address := self._address(agent_name(name))) is not None:
                 plan = self._plans.agent_plan(agent_name(name))
                 self._owner.send(address, ConfigureAgent(plan=plan))
+                self.send_record(name)
+
+    def send_record(self, agent: str) -> None:
+        """Send a floating job its record. Call this after each plan, as it ignores records of other tokens."""
+        record, spec = self._stored.get(Slot(agent, 1)), self._plans.agents.get(agent_name(agent))
+        if record is not None and spec is not None and spec.job and (address := self._address(agent_name(agent))):
+            self._owner.send(address, record)
 
     def agent_reported(self, message: AgentChanged) -> None:
         """Remember which grant an agent has carried out; a call of `notify_coordinator` follows."""
-        self._carried_out[message.agent.removeprefix("agent/")] = message.grant
+        agent = message.agent.removeprefix("agent/")
+        self._carried_out[agent] = message.grant
+        if message.record is not None:
+            self._wanted[Slot(agent, 1)] = message.record
 
     def notify_coordinator(self, members: Mapping[str, MemberView], *, again: bool = False) -> None:
         """Report to the coordinator which floating members run here, if that has changed.
@@ -101,7 +119,8 @@ class FloatingAgents:
         # A supervisor that has stopped starts no member, so it need not confirm the grant.
         confirming = (name for name in names if self._state(agent_name(name)) is not ActorState.STOPPED)
         confirmed = applied_by_all(self._grant.number, confirming, self._carried_out)
-        report = RunningChanged(running=slots_of(up, agents), grant=confirmed)
+        self._wanted = {slot: record for slot, record in self._wanted.items() if slot.agent in names}
+        report = RunningChanged(running=slots_of(up, agents), grant=confirmed, records=dict(self._wanted))
         # A stopping coordinator needs the report, too: it waits until no floating member runs here.
         is_there = self._state(COORDINATOR) in {ActorState.RUNNING, ActorState.STOPPING}
         if not is_there or (report == self._last_sent and not again):

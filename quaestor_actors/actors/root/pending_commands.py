@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from quaestor_actors.actors.messages.agent import Command, CommandMembers
 from quaestor_actors.actors.messages.view import MemberView
 
-_RESTARTS = frozenset({Command.RESTART, Command.RESTART_ROLLING})
+_RESTARTS = frozenset({Command.RESTART, Command.RESTART_ROLLING, Command.RUN_NOW})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

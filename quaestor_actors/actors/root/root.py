@@ -15,6 +15,7 @@ from quaestor_actors.actors.children import Children
 from quaestor_actors.actors.messages.agent import (
     AgentChanged,
     AgentPlan,
+    Command,
     CommandMembers,
     ConfigureAgent,
     OpenAgent,
@@ -415,6 +416,7 @@ class RootSupervisor(ProcessActor):
             name
             for name, member in self._view.members.items()
             if member.state == MemberState.STOPPED
+            and member.job is None
             # A changed configuration restarts a completed member, unless its whole agent is done.
             and (not member.completed or name.rpartition("/")[0] in finished)
         }
@@ -478,6 +480,7 @@ class RootSupervisor(ProcessActor):
             after = self._plans.agent_plan(name)
             if after != before[name]:
                 self._send_to_agent(after.spec.agent_type, ConfigureAgent(plan=after, by=by))
+                self._floating.send_record(after.spec.agent_type)
 
     def _change_registry(self, before: ClusterSpec, spec: ClusterSpec, *, has_new_tls: bool) -> None:
         has_new_services = before.static_agents != spec.static_agents
@@ -492,7 +495,7 @@ class RootSupervisor(ProcessActor):
         chosen = selector.choose(request.selectors, self._view.members)
         for name, agent in self._plans.agents.items():
             members = tuple(m for m in chosen.members if m.rpartition("/")[0] == agent.agent_type)
-            if not members or chosen.unknown:
+            if not members or chosen.unknown or (request.command is Command.RUN_NOW and agent.job is None):
                 continue
             command = self._pending.add(
                 name, CommandMembers(command=request.command, members=members, by=request.by), self._view.members
@@ -550,6 +553,7 @@ class RootSupervisor(ProcessActor):
             self.send(address, ConfigureAgent(plan=current))
         if self._cluster.agents[agent.agent_type].open:
             self.send(address, OpenAgent())
+        self._floating.send_record(agent.agent_type)
         for command in self._pending.for_successor(name, self._view.members):
             self.send(address, command)
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import glob
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 Signature = tuple[str, int, int, int] | None
@@ -16,7 +18,20 @@ class FileWatch:
     def __init__(self, paths: Iterable[Path]) -> None:
         """Take the files as they are now; missing ones may be created later."""
         self._paths = tuple(paths)
-        self.forget_changes()
+        self._patterns: frozenset[str] = frozenset()
+        self._known = self._last = self._signature()
+
+    def follow(self, patterns: Iterable[str], *, read_at_ns: int) -> None:
+        """Watch the files of these patterns, too, and no longer those of earlier patterns.
+
+        Args:
+            patterns: absolute, as for glob(7).
+            read_at_ns: when the caller began to read these files, since the epoch. A later change counts.
+        """
+        if (patterns := frozenset(patterns)) != self._patterns:
+            self._patterns = patterns
+            own, found = self._known[0], self._signature()[1]
+            self._known = own, frozenset(each for each in found if each[-1] < read_at_ns)
 
     def forget_changes(self) -> None:
         """Report only changes from now on. Call this before you read the files."""
@@ -30,8 +45,18 @@ class FileWatch:
         self._known = self._last
         return True
 
-    def _signature(self) -> tuple[Signature, ...]:
-        return tuple(signature_of(path) for path in self._paths)
+    def _signature(self) -> tuple[tuple[Signature, ...], frozenset[tuple[str, int, int]]]:
+        return tuple(signature_of(path) for path in self._paths), frozenset(_matches(self._patterns))
+
+
+def _matches(patterns: Iterable[str]) -> Iterator[tuple[str, int, int]]:
+    """Yield the name, the inode and the time of the last change of each file. That time also follows `chmod`."""
+    for pattern in patterns:
+        for name in glob.iglob(pattern):  # noqa: PTH207 - absolute patterns
+            # Reading it will report the reason.
+            with suppress(OSError):
+                found = os.stat(name)  # noqa: PTH116 - a text
+                yield name, found.st_ino, found.st_ctime_ns
 
 
 def signature_of(path: Path) -> Signature:

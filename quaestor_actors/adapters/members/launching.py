@@ -141,6 +141,7 @@ def _variables(
         **_inherited(spec, environment),
         **({} if spec.token is None else {FENCING_TOKEN_VARIABLE: str(spec.token)}),
         **(account.variables if account else {}),
+        **dict(spec.secrets),
         **{name: filled(value, host_name=spec.host_name, port=port) for name, value in spec.environment},
         MEMBER_VARIABLE: mark,
     }

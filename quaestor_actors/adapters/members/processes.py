@@ -53,6 +53,8 @@ class Ending:
     """It exited with code 0. False also where the exit code is unknown: the process is not this one's child."""
     peak_bytes: int | None = None
     """The most resident memory that it or one of its children had; None: not known."""
+    code: int | None = None
+    """Its exit code; 128 plus the number of the signal if one has ended it, as in a shell; None: not known."""
 
 
 def spawn(
@@ -139,8 +141,10 @@ def reap(watched: WatchedProcess) -> Ending:
     if pid == 0:
         return Ending(reason="ended", normal=False)
     if (code := os.waitstatus_to_exitcode(status)) >= 0:
-        return Ending(reason=f"exited with code {code}", normal=code == 0, peak_bytes=_peak_bytes(usage))
-    return Ending(reason=f"killed by {_signal_name(-code)}", normal=False, peak_bytes=_peak_bytes(usage))
+        return Ending(reason=f"exited with code {code}", normal=code == 0, peak_bytes=_peak_bytes(usage), code=code)
+    return Ending(
+        reason=f"killed by {_signal_name(-code)}", normal=False, peak_bytes=_peak_bytes(usage), code=128 - code
+    )
 
 
 def _peak_bytes(usage: resource.struct_rusage) -> int | None:

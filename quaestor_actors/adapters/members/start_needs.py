@@ -33,6 +33,8 @@ def lacking(spec: AgentSpec) -> str:
     launch = in_its_release(launch_spec(spec, next(iter(spec.members.values()))))
     if launch.executable is None:
         return ""
+    if spec.missing_env_file is not None:
+        return f"there is no envFile {spec.missing_env_file}"
     return (
         _program_fault(launch.executable)
         or _folder_fault(launch.working_directory)

@@ -170,6 +170,7 @@ def _text_of(entry: Entry) -> str:
     # Each byte that is not UTF-8 becomes a character of its own, so all other text stays readable in the file.
     files = {name: content.decode(errors="surrogateescape") for name, content in entry.configuration.files.items()}
     document["configuration"]["files"] = files
+    del document["configuration"]["secrets"]
     return json.dumps(document, indent=1)
 
 
@@ -192,6 +193,7 @@ def _entry_of(document: Mapping[str, Any]) -> Entry:
             folder=str(configuration["folder"]),
             links={str(link): str(target) for link, target in configuration["links"].items()},
             digest=str(configuration["digest"]),
+            secrets_digest=str(configuration.get("secrets_digest", "")),
         ),
         actions=tuple(map(str, document["actions"])),
         former=document["former"],

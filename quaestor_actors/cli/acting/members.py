@@ -9,6 +9,7 @@ from pathlib import Path
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest
 from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.cli.advice import quaestor
 from quaestor_actors.cli.asking.hosts import THIS_HOST, ask_hosts, ask_status, why_not
 from quaestor_actors.cli.asking.names import no_member
 from quaestor_actors.cli.goals.goals import Goal, WantedState, goals_for
@@ -22,6 +23,7 @@ OUTCOMES = {
     Command.RESTART: WantedState.RESTARTED,
     Command.RESTART_ROLLING: WantedState.RESTARTED,
     Command.DRAIN: WantedState.DRAINED,
+    Command.RUN_NOW: WantedState.RAN,
 }
 
 
@@ -45,11 +47,13 @@ def command_members(directory: Path, command: Command, selectors: Iterable[str],
         by: a name for the reasons of the members; empty: `by hand`.
 
     Raises:
-        ConflictError: a selector names no member.
+        ConflictError: a selector names no member, or a service where a job is needed.
         OperationError: a selector names only members of a host that cannot be reached.
     """
     hosts = ask_status(directory)
     chosen = _choose(hosts, selectors, directory.name)
+    if command is Command.RUN_NOW:
+        _refuse_services(hosts, chosen)
     answers = send_command(directory, command, chosen.members, by=by)
     for host in chosen.left_out:
         remark(f"left out: {why_not(hosts[host])}")
@@ -64,6 +68,16 @@ def command_members(directory: Path, command: Command, selectors: Iterable[str],
             is_rolling = command is Command.RESTART_ROLLING
             goals += goals_for(tree, answers[host].members, OUTCOMES[command], host=host, is_rolling=is_rolling)
     return Commanded(goals=tuple(goals), has_failed=has_failed)
+
+
+def _refuse_services(hosts: Mapping[str, HostView], chosen: ChosenOnHosts) -> None:
+    for host, names in chosen.members.items():
+        tree = hosts[host].tree
+        for member in () if tree is None else tree.members:
+            if member.member in names and member.job is None:
+                agent = member.member.rpartition("/")[0]
+                remedy = f"to restart it: {quaestor('restart', agent)}"
+                raise ConflictError(f"{agent} has no schedule, so it is no job; nothing was done; {remedy}")
 
 
 def _choose(hosts: Mapping[str, HostView], selectors: Iterable[str], cluster: str) -> ChosenOnHosts:

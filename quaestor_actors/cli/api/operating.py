@@ -166,7 +166,7 @@ def _commanding(command: Command) -> Callable[[Asked], Any]:
 
         def send() -> Change:
             sent = command_members(asked.directory, chosen, asked.selectors, by=asked.token.name)
-            title = f"{command.value} {' '.join(asked.selectors)}"
+            title = f"{command.value.replace('_', '-')} {' '.join(asked.selectors)}"
             fault = "not every host has obeyed" if sent.has_failed else ""
             return Change(title=title, goals=sent.goals, fault=fault)
 
@@ -391,6 +391,7 @@ OPERATIONS = (
         "Take members out of discovery: they stay up, finish their requests and get no new ones.",
         Command.DRAIN,
     ),
+    _of_members("/v1/run-now", "Run jobs at once. The change has come true when they have succeeded.", Command.RUN_NOW),
     _changing(
         "/v1/scale",
         "Change the number of members of a running agent, until the configuration is read again.",

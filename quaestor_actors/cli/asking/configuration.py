@@ -11,6 +11,7 @@ import multiprocessing
 import os
 import signal
 import sys
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from multiprocessing.connection import Connection
@@ -53,6 +54,7 @@ class Reader:
         Raises:
             OperationError: the child process does not start.
         """
+        self.began_at_ns = time.time_ns()
         context = multiprocessing.get_context("fork")
         try:
             self._answer, theirs = context.Pipe(duplex=False)
@@ -89,7 +91,7 @@ class Reader:
         if isinstance(answer, ConfigError):
             if answer.spec is None or not may_lack:
                 raise answer
-            file, remarks = Path(answer.faults[0].file), tuple(map(str, answer.faults))
+            file, remarks = Path(answer.leading_file), tuple(map(str, answer.faults))
             return Reading(
                 spec=answer.spec, files=(file,), remarks=remarks, configuration=answer.configuration, lacking=answer
             )
@@ -150,7 +152,7 @@ def as_launched(
         here = read(directory)
         file, name = here.files[0], here.spec.name
     except ConfigError as error:
-        here, file, name = error, Path(error.faults[0].file), None if error.spec is None else error.spec.name
+        here, file, name = error, Path(error.leading_file), None if error.spec is None else error.spec.name
     launched = launched_from(os.environ, file, name)
     if launched is not None:
         # The launcher may have ended meanwhile, or belong to another user.
@@ -200,9 +202,12 @@ def read_cluster(
     found = _folder(directory, CLUSTER_FILE, former)
     environ = os.environ if environ is None else environ
     loaded = load_cluster(found, environ=environ, host=host, is_tolerant=is_tolerant, former=former)
-    files = files_to_watch(loaded.files, CLUSTER_FILE, LOAD_BALANCER_FILE)
     return Reading(
-        spec=loaded.spec, files=files, loaded=loaded.files, remarks=loaded.warnings, configuration=loaded.configuration
+        spec=loaded.spec,
+        files=files_to_watch(loaded.files, CLUSTER_FILE, LOAD_BALANCER_FILE),
+        loaded=(*loaded.files, *loaded.included),
+        remarks=loaded.warnings,
+        configuration=loaded.configuration,
     )
 
 

@@ -14,7 +14,7 @@ import click
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest, ReloadReply, ReloadRequest
 from quaestor_actors.adapters.machine.user_name import user_name
-from quaestor_actors.adapters.records import runtime_directory
+from quaestor_actors.adapters.records import kept_secrets, runtime_directory
 from quaestor_actors.adapters.records.launchers import BALANCER_ALONE
 from quaestor_actors.cli.acting.rounds import Round, begin
 from quaestor_actors.cli.acting.trial import wait_for_launcher
@@ -29,7 +29,7 @@ from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.goals.following import Order, follow
 from quaestor_actors.cli.goals.goals import Goal, goals_of_plan
 from quaestor_actors.cli.options import carry_option, cluster_option, hosts_option
-from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.configuration import LOAD_BALANCER_FILE, Configuration, usual_name
 from quaestor_actors.core.operator.change import Canary, typed_canary
 from quaestor_actors.core.operator.history import Result
 from quaestor_actors.core.operator.plan import summed_up
@@ -203,6 +203,7 @@ def read_for(directory: Path, *, former: Configuration | None = None) -> Reading
     if record.configuration is None:
         raise ConflictError(f"the cluster {directory.name!r} was started from Python, and has no files to read again")
     file = Path(record.configuration)
+    former = None if former is None else kept_secrets.restored(former, directory)
     # Both programs may run from a `quaestor.config.yml`.
     if BALANCER_ALONE.fullmatch(directory.name) and not file.name.lower().startswith("quaestor.cluster."):
         read: Callable[[Path | None], Reading] = partial(read_load_balancer, former=former)
@@ -216,6 +217,9 @@ def round_of(directory: Path, hosts: str | None, timeout_s: float = TIMEOUT_S, *
     if hosts is None:
         raise click.UsageError("--carry needs --hosts: say --hosts all, or name some")
     found = read_for(directory).configuration.files if carry else {}
+    if included := [name for name in list(found)[1:] if usual_name(Path(name).name) != LOAD_BALANCER_FILE]:
+        remedy = "copy the folder to the hosts, and leave out --carry"
+        raise click.UsageError(f"--carry takes no included files, such as {included[0]}: {remedy}")
     files = tuple((Path(name).name, content) for name, content in found.items())
     return begin(directory, hosts, ConfigurationRequest(request_id="", by=user_name(), files=files), timeout_s)
 

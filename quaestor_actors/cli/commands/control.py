@@ -1,4 +1,4 @@
-"""`quaestor start`, `stop`, `restart` and `drain`: command members of a running cluster."""
+"""`quaestor start`, `stop`, `restart`, `drain` and `run-now`: command members of a running cluster."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.cli.acting.members import command_members
 from quaestor_actors.cli.asking.hosts import running_cluster
 from quaestor_actors.cli.asking.names import selector_names
-from quaestor_actors.cli.drawing.text import words
+from quaestor_actors.cli.drawing.text import printable, words
 from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.goals.following import TIMEOUT_S, Order, follow
 from quaestor_actors.cli.goals.goals import GoalState
@@ -42,11 +42,12 @@ def _command(
 ) -> None:
     """Command members on their hosts. Unless every selector names a member, nothing is done."""
     directory = running_cluster(name)
-    verb = command.value.partition("_")[0]
+    is_run = command is Command.RUN_NOW
+    verb = "run-now" if is_run else command.value.partition("_")[0]
     commanded = command_members(directory, command, selectors)
 
     def reached(state: GoalState) -> None:
-        click.echo(f"{verb} {state.goal.name}: {words(state.state)}")
+        click.echo(f"{verb} {state.goal.name}: {printable(state.reason) if is_run else words(state.state)}")
 
     if no_wait:
         for goal in commanded.goals:
@@ -134,3 +135,18 @@ def drain(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeou
     Example: quaestor drain Worker/2
     """
     _command(Command.DRAIN, selectors, name, no_wait=no_wait, timeout_s=_or_default(timeout_s))
+
+
+@click.command(name="run-now")
+@selectors_argument
+@wait_options
+@cluster_option
+def run_now(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
+    """Run a job at once, and wait until it has ended. The exit code is 1 unless the run succeeds.
+
+    If the job is running already, its overlappingRuns decides. A paused job runs, too. SELECTOR is a job (Backup); of
+    several hosts on all that run it, or on one (Backup@a3).
+
+    Example: quaestor run-now Backup
+    """
+    _command(Command.RUN_NOW, selectors, name, no_wait=no_wait, timeout_s=timeout_s)

@@ -53,14 +53,17 @@ def history(number: int | None, file: str | None, name: str | None, output: Outp
 
 
 def _content(entry: Entry, name: str | None) -> bytes:
-    files = {Path(path).name: content for path, content in entry.configuration.files.items()}
+    files = {within: entry.configuration.files[path] for within, path in entry.configuration.by_name.items()}
+    # Included files of several folders may have the same name.
+    named = [each for each in files if name is not None and Path(each).name == Path(name).name]
+    named = [each for each in named if f"/{name}".endswith(f"/{each}")] or named
     if name is None and len(files) == 1:
         return next(iter(files.values()))
-    if name is None or Path(name).name not in files:
+    if name is None or not named:
         choices = " or ".join(f"`quaestor history {entry.number} --files {each}`" for each in files)
         what = "has several files" if name is None else f"has no file {Path(name).name}"
         raise click.UsageError(f"configuration {entry.number} {what}: say {choices}")
-    return files[Path(name).name]
+    return files[max(named, key=len)]
 
 
 def _difference(past: Past, entry: Entry) -> tuple[str, ...]:

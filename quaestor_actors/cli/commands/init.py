@@ -169,13 +169,12 @@ def _check(starter: Starter) -> None:
     # As in `init`.
     from pydantic import TypeAdapter, ValidationError
 
-    from quaestor_actors.config.keys.value_rules import Arguments, FileName, ServiceName, VariableValue
+    from quaestor_actors.config.keys.value_rules import Arguments, FileName, ServiceName
 
     texts: list[tuple[Any, str]] = [
         (FileName, starter.program),
         (FileName, starter.working_directory),
         *((Arguments, shlex.quote(argument)) for argument in starter.arguments),
-        *((VariableValue, value) for _, value in starter.variables),
         *((ServiceName, service) for service in starter.services),
     ]
     for rule, text in texts:

@@ -97,7 +97,12 @@ def _run(read: Callable[..., Reading], directory: Path | None, console: Console,
     def begin_reading(former: Configuration | None) -> _Rereading:
         return _Rereading(Reader(partial(read_again, former=former), place), console)
 
-    source = Source(files=tuple(place / file.name for file in reading.files), begin_reading=begin_reading)
+    source = Source(
+        files=tuple(place / file.name for file in reading.files),
+        begin_reading=begin_reading,
+        watched=reading.configuration.watched,
+        read_at_ns=reader.began_at_ns,
+    )
     spec = replace(reading.spec, origin=reading.configuration)
     if not detach:
         return run_cluster(spec, console=console, source=source)

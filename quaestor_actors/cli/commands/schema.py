@@ -86,7 +86,7 @@ def configuration_schema(file: ConfigFile) -> dict[str, Any]:
     )
     agent = {"$ref": "#/definitions/agent"}
     # One file may have both sections.
-    sections = {
+    sections: dict[str, Any] = {
         "clusterConfig": {"$ref": "#/definitions/clusterConfig"},
         "loadBalancerConfig": {"$ref": "#/definitions/loadBalancerConfig"},
         "agents": {
@@ -96,6 +96,13 @@ def configuration_schema(file: ConfigFile) -> dict[str, Any]:
             "additionalProperties": agent,
         },
     }
+    if file is ConfigFile.CLUSTER:
+        sections["agentDefaults"] = {"description": "Keys that every agent gets.", "allOf": [agent]}
+        sections["include"] = {
+            "description": "Further files with agents, such as `conf.d/*.yml`.",
+            "type": ["array", "string", "null"],
+            "items": {"type": "string"},
+        }
     return {
         "$schema": DIALECT,
         "title": CLUSTER_FILE if file is ConfigFile.CLUSTER else LOAD_BALANCER_FILE,
@@ -131,7 +138,7 @@ def _section(keys: type[Keys], name: str, *, at: str | None = None) -> dict[str,
         default = found.get("default")
         properties[key] = {
             **description,
-            **_or_empty(rule),
+            **_or_empty(_or_variable(rule)),
             **({} if default in (None, "", []) else {"default": default}),
         }
     return _mapping(properties, at=f"#/definitions/{at or name}")
@@ -233,6 +240,16 @@ def _special_rules() -> dict[str, dict[str, Any]]:
         },
         "umask": {"type": ["string", "integer"], "pattern": "^(0[oO])?[0-7]{1,5}$"},
     }
+
+
+def _or_variable(rule: dict[str, Any]) -> dict[str, Any]:
+    """Return a rule that also takes text with `{env:NAME}`, whose value only the launcher knows."""
+    inner: dict[str, Any] = {
+        name: _or_variable(rule[name]) for name in ("items", "additionalProperties") if isinstance(rule.get(name), dict)
+    }
+    if "anyOf" in rule:
+        inner["anyOf"] = [_or_variable(each) for each in rule["anyOf"]]
+    return {**rule, **inner, **({"pattern": rf"{rule['pattern']}|\{{env:\w+"} if "pattern" in rule else {})}
 
 
 def _or_empty(rule: dict[str, Any]) -> dict[str, Any]:

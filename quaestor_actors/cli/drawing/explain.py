@@ -13,6 +13,7 @@ from quaestor_actors.cli.advice import quaestor
 from quaestor_actors.cli.drawing.changes import change_document, change_lines
 from quaestor_actors.cli.drawing.events import colour_of_event, event_columns, event_document, state_text, why_text
 from quaestor_actors.cli.drawing.folding import Folded, cause, folded, repeated_end
+from quaestor_actors.cli.drawing.jobs import job_facts
 from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION, Colour, Piece, ShownList, colour_of_state
 from quaestor_actors.cli.drawing.next_step import advice, what_next, why
 from quaestor_actors.cli.drawing.status import agent_document, counted_state, member_document, members_summary
@@ -153,7 +154,7 @@ def _title(known: Explained) -> Line:
     if one is not None:
         return (
             (f"{on_host(one.member, known.host_name)}: ", None),
-            (words(one.state), colour_of_state(one.state)),
+            (words(one.shown_state), colour_of_state(one.shown_state)),
             (f" for {age(known.now - one.since)}", None),
         )
     phase = known.agent.phase
@@ -173,6 +174,9 @@ def _host_facts(host: HostView | None, now: float) -> list[tuple[str, str]]:
 
 
 def _member_facts(known: Explained, one: MemberView) -> list[tuple[str, str]]:
+    if one.job is not None:
+        process = [] if one.pid is None else [("process", f"pid {one.pid}")]
+        return [("why", why(one, known.agent)), *process, ("next", _next(known, one)), *job_facts(one.job, known.now)]
     failed_checks = f"; failed in a row: {one.failed_checks}" if one.failed_checks else ""
     return [
         ("why", why(one, known.agent)),

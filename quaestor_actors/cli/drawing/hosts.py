@@ -26,7 +26,8 @@ class HostRow:
         if self.view.tree is None:
             return NOTHING
         members = self.view.tree.members
-        return f"{sum(member.state == 'serving' for member in members)}/{len(members)}"
+        services = [member for member in members if member.job is None]
+        return f"{sum(member.state == 'serving' for member in services)}/{len(services)}"
 
     def why(self, now: float) -> str:
         """Return why the host is in its state, and how old its last answer is if it does not answer."""
@@ -83,7 +84,7 @@ def _listing(
 
 
 def _document(row: HostRow, now: float) -> dict[str, Any]:
-    members = None if row.view.tree is None else row.view.tree.members
+    members = None if row.view.tree is None else [each for each in row.view.tree.members if each.job is None]
     return {
         **host_document(row.view, now),
         "members": None if members is None else len(members),

@@ -118,9 +118,9 @@ def document_of(listing: ShownList[Any]) -> Mapping[str, Any]:
     return listing.document() if callable(listing.document) else listing.document
 
 
-_SERVING = frozenset({"serving", "running", "SERVING", "here", "joined"})
-_FAILED = frozenset({"failed", "crashed", "gave_up", "NOT_SERVING", "unreachable", "lost"})
-_AT_REST = frozenset({"stopped", "done"})
+_SERVING = frozenset({"serving", "running", "succeeded", "SERVING", "here", "joined"})
+_FAILED = frozenset({"failed", "crashed", "gave_up", "NOT_SERVING", "unreachable", "lost", "missed"})
+_AT_REST = frozenset({"stopped", "done", "idle", "paused"})
 
 
 def colour_of_state(state: str) -> Colour | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from quaestor_actors.actors.messages.view import AgentView, MemberView
+from quaestor_actors.actors.messages.view import AgentView, JobView, MemberView
 from quaestor_actors.cli.advice import quaestor
 from quaestor_actors.cli.drawing.folding import cause
 from quaestor_actors.cli.drawing.text import NOTHING, age
@@ -39,10 +39,10 @@ def what_next(
     when = when or (lambda at: _due_in(at - now))
     due = NOTHING if one.deadline is None else when(one.deadline)
     match one.state:
-        case "pending" if agent.waits_for:
-            return f"starts when its agent no longer waits for {', '.join(agent.waits_for)}"
+        case "stopped" | "serving" if one.job is not None:
+            return _next_run(one.member, one.job, host, when)
         case "pending":
-            return "starts as soon as this changes" if lacking(one, agent) else "starts when it is its turn"
+            return _pending(one, agent)
         case "starting":
             return f"stopped and started again {due} if it does not serve before"
         case "degraded":
@@ -69,14 +69,32 @@ def advice(one: MemberView, agent: AgentView, now: float, *, host: str = "") -> 
         return []
     name = on_host(one.member, host)
     known = remedy(found[0].why if found else cause(one.last_failure), agent.agent)
-    lines = [f"it serves again; if it fails once more: {known}" if one.state == "serving" else known]
+    lines = [f"it serves again; if it fails once more: {known}" if one.state == "serving" and not one.job else known]
     if one.incarnation:
         lines.append(f"see everything that it has written: {quaestor('logs', name)}")
-    if one.state in {"failed", "stopped"}:
+    if one.job is not None:
+        lines.append(f"then run it again: {quaestor('run-now', name)}")
+    elif one.state in {"failed", "stopped"}:
         lines.append(f"then start it again: {quaestor('start', name)}")
     elif one.state == "backing_off":
         lines.append(f"it is tried again by itself; to do that at once: {quaestor('restart', name)}")
     return lines
+
+
+def _pending(one: MemberView, agent: AgentView) -> str:
+    if agent.waits_for:
+        return f"starts when its agent no longer waits for {', '.join(agent.waits_for)}"
+    return "starts as soon as this changes" if lacking(one, agent) else "starts when it is its turn"
+
+
+def _next_run(member: str, job: JobView, host: str, when: Callable[[float], str]) -> str:
+    if job.is_due:
+        return "another run, as soon as it can start"
+    if job.paused:
+        return f"nothing, until you resume its schedule: {quaestor('start', on_host(member, host))}"
+    if job.next_at is None:
+        return f"nothing, until you run it: {quaestor('run-now', on_host(member, host))}"
+    return f"next run {when(job.next_at)}"
 
 
 def _at_rest(one: MemberView, host: str) -> str:

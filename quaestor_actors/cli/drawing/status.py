@@ -21,11 +21,13 @@ from quaestor_actors.actors.messages.view import (
     RegistryView,
     TreeView,
 )
+from quaestor_actors.cli.drawing import jobs
 from quaestor_actors.cli.drawing.changes import ON_TRIAL, change_document, change_lines
 from quaestor_actors.cli.drawing.folding import cause
 from quaestor_actors.cli.drawing.listing import (
     SCHEMA_VERSION,
     Column,
+    Row,
     ShownList,
     Tier,
     since_column,
@@ -195,18 +197,33 @@ def members_of_hosts(hosts: Sequence[HostView]) -> list[HostMember]:
 
 def has_failed_lately(member: MemberView, now: float) -> bool:
     """Return whether a member that may serve again has failed within the last hour."""
+    if member.job is not None:
+        # Its failure counts until a run succeeds, which may be tomorrow.
+        return member.failed_at is not None
     is_back = member.state not in {"backing_off", "failed", "stopped"}
     return is_back and member.failed_at is not None and now - member.failed_at < LATELY_S
 
 
 def shown_state(member: MemberView, state: str, now: float) -> str:
     """Return a member's state for people, with a mark if it has failed lately."""
+    state = member.shown_state if state == member.state else state
     return f"{words(state)} {MARK}" if has_failed_lately(member, now) else words(state)
 
 
+def member_state_column(state: Callable[[Row], tuple[MemberView, str]], now: float) -> Column[Row]:
+    """Return the column of a member's state. People get the words for jobs, and programs the state as it is."""
+
+    def for_people(row: Row) -> str:
+        member, found = state(row)
+        return member.shown_state if found == member.state else found
+
+    column = state_column(for_people, text=lambda row: shown_state(*state(row), now))
+    return replace(column, exact=lambda row: state(row)[1])
+
+
 def counted_state(member: MemberView) -> str:
-    """Return the state under which a summary counts a member: `done` for a job that has completed."""
-    return "done" if member.completed else member.state
+    """Return the state under which a summary counts a member: `done` for one that has completed."""
+    return "done" if member.completed and member.job is None else member.shown_state
 
 
 def _why(member: MemberView, agents: Iterable[AgentView]) -> str:
@@ -219,7 +236,7 @@ def _why(member: MemberView, agents: Iterable[AgentView]) -> str:
 def _columns(now: float, agents: Sequence[AgentView]) -> tuple[Column[MemberView], ...]:
     return (
         Column(title="MEMBER", text=lambda one: one.member),
-        state_column(lambda one: one.state, text=lambda one: shown_state(one, one.state, now)),
+        member_state_column(lambda one: (one, one.state), now),
         since_column(lambda one: one.since, now, tier=Tier.SMALL),
         Column(title="PID", text=lambda one: number(one.pid), tier=Tier.FULL),
         Column(title="HOST", text=lambda one: one.host, tier=Tier.WIDE),
@@ -240,7 +257,7 @@ def _columns_of_hosts(now: float) -> tuple[Column[HostMember], ...]:
     return (
         Column(title="MEMBER", text=lambda one: one.member.member),
         Column(title="HOST", text=lambda one: one.host.name),
-        state_column(lambda one: one.state, text=lambda one: shown_state(one.member, one.state, now)),
+        member_state_column(lambda one: (one.member, one.state), now),
         since_column(lambda one: one.since, now, tier=Tier.SMALL),
         Column(title="PID", text=lambda one: number(one.member.pid), tier=Tier.FULL),
         Column(title="ADDRESS", text=lambda one: one.member.host, tier=Tier.WIDE),
@@ -300,10 +317,13 @@ def killed_launcher_line(launch_command: str) -> str:
 def members_summary(states: Iterable[str]) -> str:
     """Return how many members serve, and how many are in each other state: `3/5 members serving, 2 stopped`."""
     counts = Counter(states)
+    of_jobs = {state: counts.pop(state) for state in sorted(jobs.STATES & counts.keys())}
     total = counts.total()
     serving = counts.pop("serving", 0)
     others = "".join(f", {count} {words(state)}" for state, count in sorted(counts.items()))
-    return f"{serving}/{total} members serving{others}"
+    parts = [f"{serving}/{total} members serving{others}"] if total or not of_jobs else []
+    parts += [f"{count} {'job' if count == 1 else 'jobs'} {state}" for state, count in of_jobs.items()]
+    return ", ".join(parts)
 
 
 def _failed_summary(members: Iterable[MemberView], now: float) -> str:
@@ -568,6 +588,7 @@ def member_document(member: MemberView, now: float) -> dict[str, Any]:
     }
     # As `asdict`, which takes ten times as long: it looks for records within the values.
     values = {name: getattr(member, name) for name in _OF_MEMBER}
+    values["job"] = jobs.job_document(member.job)
     return {**_with_times(values, now), **times, "has_failed_lately": has_failed_lately(member, now)}
 
 

@@ -10,20 +10,21 @@ from typing import Any
 from quaestor_actors.actors.messages.view import LoadView, MemberView, loads_of_members
 from quaestor_actors.adapters.members.session_usage import Usage
 from quaestor_actors.cli.drawing.folding import cause
-from quaestor_actors.cli.drawing.listing import Column, ShownList, Tier, document_of, since_column, state_column
+from quaestor_actors.cli.drawing.listing import Column, ShownList, Tier, document_of, since_column
 from quaestor_actors.cli.drawing.status import (
     ClusterStatus,
+    counted_state,
     has_failed_lately,
+    member_state_column,
     members_in_order,
     members_of_hosts,
-    shown_state,
     status_listing,
 )
 from quaestor_actors.cli.drawing.text import NOTHING, number
 
 _WORST_FIRST = (
     *("failed", "unknown", "backing_off", "degraded", "starting", "pending", "draining", "stopping"),
-    *("drained", "stopped", "serving", "done"),
+    *("drained", "stopped", "paused", "serving", "running", "idle", "done"),
 )
 _UNITS = (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10))
 _FEW = 10
@@ -136,7 +137,7 @@ def _usage(member: MemberView, usages: Mapping[int, Usage]) -> dict[str, Any]:
 
 
 def _worst_first(row: TopRow) -> tuple[int, bool, float]:
-    state = "done" if row.member.completed and row.state == row.member.state else row.state
+    state = counted_state(row.member) if row.state == row.member.state else row.state
     place = _WORST_FIRST.index(state) if state in _WORST_FIRST else 0
     return place, not row.has_failed_lately, -round((row.cpu_percent or 0.0) / _CPU_STEP)
 
@@ -155,7 +156,7 @@ def _columns(now: float) -> tuple[Column[TopRow], ...]:
     return (
         Column(title="MEMBER", text=lambda row: row.member.member),
         Column(title="HOST", text=lambda row: row.host or NOTHING, is_telling=lambda row: bool(row.host)),
-        state_column(lambda row: row.state, text=lambda row: shown_state(row.member, row.state, now)),
+        member_state_column(lambda row: (row.member, row.state), now),
         since_column(lambda row: row.since, now, tier=Tier.CONDENSED),
         Column(title="CPU%", text=lambda row: decimal(row.cpu_percent, digits=1)),
         Column(

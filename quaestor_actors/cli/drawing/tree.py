@@ -119,7 +119,7 @@ def _member(member: MemberView, joints: str, parent: str) -> Node:
         kind="member",
         name=member.member,
         parent=parent,
-        state=member.state,
+        state=member.shown_state,
         since=member.since,
         pid=member.pid,
         port=member.port,

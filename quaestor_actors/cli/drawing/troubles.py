@@ -23,6 +23,7 @@ MOST_TROUBLES = 3
 _LABEL_WIDTH = 10
 _GIVEN_UP = frozenset({"failed", "stopped"})
 _UP = frozenset({"serving"})
+_JOB = "job"
 _NUMBERS = re.compile(r"\d+")
 """Ports and pids differ among members that fail for the same reason."""
 
@@ -43,6 +44,7 @@ class Trouble:
     """They start only by hand."""
     is_over: bool = False
     """They serve again, so far."""
+    is_job: bool = False
 
     @property
     def names(self) -> str:
@@ -75,7 +77,7 @@ def troubles_of(members: Iterable[MemberView], agents: Iterable[AgentView], *, h
         if agent not in by_name or (state := _trouble(one, by_name[agent])) is None:
             continue
         what, why = state
-        kind = one.state if one.state in _UP | _GIVEN_UP else ""
+        kind = _JOB if one.job is not None else one.state if one.state in _UP | _GIVEN_UP else ""
         found.setdefault((agent, _NUMBERS.sub("", why), kind), []).append((on_host(one.member, host), what, why))
     troubles = [
         Trouble(
@@ -86,6 +88,7 @@ def troubles_of(members: Iterable[MemberView], agents: Iterable[AgentView], *, h
             why=those[0][2],
             is_given_up=kind in _GIVEN_UP,
             is_over=kind in _UP,
+            is_job=kind == _JOB,
         )
         for (agent, _, kind), those in found.items()
     ]
@@ -110,6 +113,7 @@ def trouble_lines(troubles: Sequence[Trouble], width: int | None) -> tuple[str, 
             ("why", trouble.why),
             *([] if trouble.is_over else [("what to do", trouble.remedy)]),
             *([("then", quaestor("start", *trouble.selectors))] if trouble.is_given_up else []),
+            *([("then", quaestor("run-now", *trouble.selectors))] if trouble.is_job else []),
             ("more", quaestor("explain", trouble.members[0])),
         ]
         lines += ["", *wrapped(f"{trouble.names} {trouble.what}", width)]
@@ -148,6 +152,8 @@ def _trouble(one: MemberView, agent: AgentView) -> tuple[str, str] | None:
     """Return what a member does instead of serving, and why; None: it is well, or ended on purpose."""
     why = cause(one.last_failure or one.reason)
     match one.state:
+        case _ if one.job is not None and one.failed_at is not None:
+            return f"failed at {clock_time(one.failed_at)}", one.last_failure
         case "pending" if lack := lacking(one, agent):
             return f"cannot start since {clock_time(one.since)}", lack
         case "degraded":

@@ -11,10 +11,19 @@ from quaestor_actors.cli.drawing.next_step import what_next
 from quaestor_actors.cli.drawing.status import counted_state, members_in_order
 from quaestor_actors.cli.drawing.text import printable, words
 from quaestor_actors.core.hosts.selector import on_host
+from quaestor_actors.core.job.record import Outcome
+from quaestor_actors.core.job.words import summary
 from quaestor_actors.core.operator.history import Result
 
 if TYPE_CHECKING:
-    from quaestor_actors.actors.messages.view import AgentView, ConfigurationView, HostView, MemberView, TreeView
+    from quaestor_actors.actors.messages.view import (
+        AgentView,
+        ConfigurationView,
+        HostView,
+        JobView,
+        MemberView,
+        TreeView,
+    )
     from quaestor_actors.core.operator.plan import Action, Plan
     from quaestor_actors.core.spec import ClusterSpec
 
@@ -32,6 +41,8 @@ class WantedState(StrEnum):
     """It runs as configured, with a new process if necessary."""
     GONE = "gone"
     """It is no longer configured, and has ended."""
+    RAN = "ran"
+    """It is a job, and a run that an operator has asked for has succeeded."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,6 +60,8 @@ class Goal:
     """For a rolling restart: how many rolling restarts the agent had had before."""
     is_settled: bool = False
     """Its agent has carried out the whole change. A member that has kept its process had the right one already."""
+    last_run: int = 0
+    """Of a job: the number of its last run before the command."""
 
     @property
     def name(self) -> str:
@@ -110,7 +123,8 @@ def goals_for(
     for name in members:
         goal = Goal(member=name, outcome=outcome, host=host, rolling_before=rolling.get(_agent_of(name)))
         if (member := known.get(name)) is not None:
-            goal = replace(goal, state=member.state, incarnation=member.incarnation)
+            last_run = member.job.runs[-1].number if member.job is not None and member.job.runs else 0
+            goal = replace(goal, state=member.state, incarnation=member.incarnation, last_run=last_run)
         found.append(goal)
     return tuple(found)
 
@@ -204,8 +218,27 @@ def _check_tree(tree: TreeView, goals: Iterable[Goal]) -> list[GoalState]:
 def _state_of(goal: Goal, member: MemberView | None, agent: AgentView | None) -> GoalState:
     if member is None:
         return _state_without_member(goal, agent)
+    if member.job is not None and goal.outcome is not WantedState.GONE:
+        return _state_of_job(goal, member, member.job)
     progress = _progress(goal, member, agent)
     return GoalState(goal=goal, progress=progress, state=counted_state(member), reason=member.reason)
+
+
+def _state_of_job(goal: Goal, member: MemberView, job: JobView) -> GoalState:
+    """Return the state of a job's goal. `stop` pauses a job, and `start` and `restart` let its schedule go on."""
+    state = GoalState(goal=goal, progress=GoalProgress.OPEN, state=counted_state(member), reason=member.reason)
+    if goal.outcome is WantedState.RAN:
+        run = next((run for run in job.runs if run.number > goal.last_run and run.due_at is None), None)
+        if run is None or run.outcome == Outcome.RUNNING:
+            return state
+        progress = GoalProgress.REACHED if run.outcome == Outcome.SUCCEEDED else GoalProgress.FAILED
+        return GoalState(goal=goal, progress=progress, state=run.outcome, reason=summary(run))
+    is_open = {
+        WantedState.STOPPED: not job.paused or member.state not in AT_REST,
+        WantedState.SERVING: job.paused,
+        WantedState.RESTARTED: job.paused,
+    }
+    return state if is_open.get(goal.outcome) else replace(state, progress=GoalProgress.REACHED)
 
 
 def _state_without_member(goal: Goal, agent: AgentView | None) -> GoalState:
@@ -215,7 +248,8 @@ def _state_without_member(goal: Goal, agent: AgentView | None) -> GoalState:
     # An agent that runs has reported all its members; before that, one may be missing here. A rolling restart has no
     # time limit, so it must not wait for a member that never comes back.
     is_complete = agent is None or agent.phase == "running"
-    if goal.rolling_before is not None and goal.state is not None and is_complete:
+    has_no_limit = goal.rolling_before is not None or goal.outcome is WantedState.RAN
+    if has_no_limit and goal.state is not None and is_complete:
         gone = "it was here, and has moved to another host or is no longer configured"
         return GoalState(goal=goal, progress=GoalProgress.FAILED, state="gone", reason=gone)
     return GoalState(goal=goal, progress=GoalProgress.OPEN, state="not there")
@@ -228,6 +262,9 @@ def _progress(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalPr
     match goal.outcome:
         case WantedState.GONE:
             return GoalProgress.OPEN
+        case WantedState.RAN:
+            # It is no job any more.
+            return GoalProgress.FAILED
         case WantedState.STOPPED:
             return GoalProgress.REACHED if member.state in AT_REST else GoalProgress.OPEN
         case WantedState.DRAINED:
@@ -301,7 +338,9 @@ def _blockers_in_tree(tree: TreeView, still_open: Sequence[str], now: float, hos
 def _blocker(member: MemberView, agent: AgentView | None, now: float, host: str = "") -> Blocker:
     is_content = member.state in UP and not member.awaits_idle
     next_step = "" if agent is None or is_content else what_next(member, agent, now, host=host)
-    return Blocker(name=on_host(member.member, host), state=member.state, reason=member.reason, next_step=next_step)
+    return Blocker(
+        name=on_host(member.member, host), state=member.shown_state, reason=member.reason, next_step=next_step
+    )
 
 
 def blockers_of_shutdown(members: Iterable[MemberView], agents: Mapping[str, AgentView], now: float) -> list[Blocker]:

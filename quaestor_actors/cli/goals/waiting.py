@@ -16,8 +16,8 @@ if TYPE_CHECKING:
     from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView, TreeView
 
 _REACHED = {
-    WantedState.SERVING: frozenset({"serving", "done"}),
-    WantedState.STOPPED: frozenset({"stopped", "failed", "done"}),
+    WantedState.SERVING: frozenset({"serving", "done", "running", "idle", "paused"}),
+    WantedState.STOPPED: frozenset({"stopped", "failed", "done", "idle", "paused"}),
 }
 """The states with which `quaestor wait` is content."""
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView, TreeView
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.adapters.output.member_output import last_lines, log_paths
+from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.event_log import ClusterEvents
 from quaestor_actors.cli.advice import quaestor
 from quaestor_actors.cli.asking.hosts import ask_hosts, fetch_status_in, hosts_of, why_not
@@ -176,6 +177,7 @@ def find_out(directory: Path, who: str) -> Explained | ExplainedActor:
         raise OperationError(f"nothing is known of {why_not(host)}")
     who = _spelled(host.tree, who)
     known = _explained(host.tree, who)
+    who = known.member.member if isinstance(known, Explained) and known.member is not None else who
     if isinstance(known, Explained) and host.tree.xds_address is not None:
         known = replace(known, clients=_rejecting_clients(directory, known, shown))
     if host.name:
@@ -232,8 +234,9 @@ def _explained(tree: TreeView, who: str) -> Explained | ExplainedActor:
     Raises:
         ConflictError: there is nothing of that name.
     """
-    member = next((each for each in tree.members if each.member == who), None)
-    agent = _agent_of(tree, who.removesuffix("/*") if member is None else who.rpartition("/")[0])
+    # A job is its only member.
+    member = next((each for each in tree.members if each.member in ((who, f"{who}/1") if each.job else (who,))), None)
+    agent = _agent_of(tree, who.removesuffix("/*") if member is None else member.member.rpartition("/")[0])
     if agent is None and (actor := actor_of(tree, who)) is not None:
         return ExplainedActor(cluster=tree.cluster, actor=actor, events=(), now=time.time())
     if agent is None:
@@ -268,7 +271,7 @@ def _with_own_records(directory: Path, known: Explained | ExplainedActor, who: s
         known,
         started=None if member is None else _started(member),
         events=tuple(reversed(found)),
-        output=() if path is None else _shown_lines(last_lines(path, LINES)),
+        output=() if path is None else _shown_lines(last_lines(path, LINES), directory),
         output_path=None if path is None else str(path),
     )
 
@@ -288,7 +291,7 @@ def _with_records_of(
     _, outputs = ask_hosts(directory, {host: OutputRequest(request_id="", selectors=(who,), count=LINES)})
     if isinstance(reply := outputs.get(host), OutputReply) and reply.outputs:
         (output,) = reply.outputs
-        known = replace(known, output=_shown_lines(output.lines), output_path=f"{output.path} on {host}")
+        known = replace(known, output=_shown_lines(output.lines, directory), output_path=f"{output.path} on {host}")
     return known
 
 
@@ -306,6 +309,11 @@ def _started(member: MemberView) -> float | None:
     return time.time() - (time.clock_gettime(time.CLOCK_BOOTTIME) - since_boot_s)
 
 
-def _shown_lines(lines: Iterable[bytes]) -> tuple[str, ...]:
-    """Return lines that a member has written, ready to be shown."""
-    return tuple(line.decode(errors="replace").expandtabs() for line in lines)
+def _shown_lines(lines: Iterable[bytes], directory: Path) -> tuple[str, ...]:
+    """Return lines that a member has written, ready to be shown: people paste an explanation into tickets."""
+    texts = [line.decode(errors="replace") for line in lines]
+    if secrets := kept_secrets.values_in(directory):
+        from quaestor_actors.core.operator.secrets import without_values
+
+        texts = [without_values(text, secrets) for text in texts]
+    return tuple(text.expandtabs() for text in texts)

@@ -22,7 +22,9 @@ import { byName, now, setClock } from "./text.js";
  */
 
 const LATELY_MS = 3600_000;
-const AT_REST = new Set(["stopped", "drained", "done"]);
+const AT_REST = new Set(["stopped", "drained", "done", "idle", "paused"]);
+/** The states that only a job has. */
+export const OF_JOBS = new Set(["running", "idle", "paused"]);
 
 export const cluster = {
   name: "",
@@ -87,7 +89,7 @@ export function toneOf(name) {
   if (cluster.problemOf.get(name)?.severity === "error") return "bad";
   if (AT_REST.has(member.state)) return "idle";
   if (member.failed_at && now() - Date.parse(member.failed_at) < LATELY_MS) return "warn";
-  return member.state === "serving" ? "ok" : "busy";
+  return ["serving", "running"].includes(member.state) ? "ok" : "busy";
 }
 
 /**

@@ -3,7 +3,7 @@
 import { actionButton, answerButton, ask, confirmAndSend, send } from "./actions.js";
 import { get } from "./api.js";
 import { chart } from "./chart.js";
-import { cluster, mayOperate, membersWhere, onHost, toneOf, usageOf } from "./cluster.js";
+import { cluster, mayOperate, membersWhere, OF_JOBS, onHost, toneOf, usageOf } from "./cluster.js";
 import { byId, h, render } from "./dom.js";
 import { followLog } from "./log.js";
 import { focusRow } from "./members.js";
@@ -169,6 +169,15 @@ function actions(name, { agent, cluster_host, state }) {
     actionButton(verb, () => confirmAndSend(verb, name, effect, verb.toLowerCase(), { select }), {
       isUsable: isKnown && isUsable,
     });
+  if (OF_JOBS.has(state)) {
+    return h(
+      "div",
+      { class: "buttons" },
+      actionButton("Run now", () => confirmAndSend("Run", name, "The job runs at once.", "run-now", { select })),
+      actionButton("Start", () => send(`Start ${name}`, "start", { select }), { isUsable: state === "paused" }),
+      command("Stop", "A run that goes on ends. The job does not run again until you start it.", state !== "paused"),
+    );
+  }
   const rolling = "Its members restart one after the other. Each waits until the one before it serves.";
   return h(
     "div",

@@ -1,7 +1,7 @@
 // The state at a glance: the verdict, the problems, and the hosts with a square for each member.
 
 import { actionButton, send } from "./actions.js";
-import { cluster, membersWhere, toneOf } from "./cluster.js";
+import { cluster, membersWhere, OF_JOBS, toneOf } from "./cluster.js";
 import { byId, h, render } from "./dom.js";
 import { addressOf, mark, memberLink, withCommands } from "./parts.js";
 import { clockTime, counted, decimal, printable, words } from "./text.js";
@@ -31,8 +31,9 @@ function verdict() {
   if (errors.length) return ["bad", errors.join(", ")];
   const serving = membersWhere((member) => member.state === "serving").length;
   const warnings = cluster.problems.filter((each) => each.severity === "warning").length;
-  const some = `${decimal(serving)} of ${counted(all, "member")} ${serving === 1 ? "is" : "are"} serving`;
-  const text = serving === all && all > 1 ? `All ${decimal(all)} members are serving` : some;
+  const services = membersWhere((member) => !OF_JOBS.has(member.state)).length;
+  const some = `${decimal(serving)} of ${counted(services, "member")} ${serving === 1 ? "is" : "are"} serving`;
+  const text = serving === services && services > 1 ? `All ${decimal(services)} members are serving` : some;
   return warnings ? ["warn", `${text}, with ${counted(warnings, "warning")}`] : [serving ? "ok" : "idle", text];
 }
 
@@ -121,6 +122,7 @@ export function showHosts() {
  */
 function hostCard(host, members) {
   const serving = members.filter(({ member }) => member.state === "serving").length;
+  const services = members.filter(({ member }) => !OF_JOBS.has(member.state)).length;
   const silence = host.state === "lost" || host.state === "awaited" ? host.state : "does not answer";
   /** @type {(label: string, value: number | null) => import("./dom.js").View} */
   const share = (label, value) => h("span", {}, `${label} `, h("b", {}, value === null ? "–" : `${decimal(value)}%`));
@@ -131,7 +133,7 @@ function hostCard(host, members) {
       "div",
       { class: "line" },
       h("h2", { class: "cut" }, host.name || "Host"),
-      h("span", { class: "state" }, host.is_current ? `${serving}/${members.length} serving` : silence),
+      h("span", { class: "state" }, host.is_current ? `${serving}/${services} serving` : silence),
       host.is_current &&
         h(
           "span",

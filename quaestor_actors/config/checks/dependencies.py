@@ -62,6 +62,9 @@ def _possible(agent: AgentSection, by_name: Mapping[str, AgentSection], report: 
                 report.fault(_link(agent, written).key, _unknown(written, by_name))
         elif target is agent:
             report.fault(_link(agent, written).key, "an agent cannot wait for itself; remove it")
+        elif "schedule" in target.section.entries:
+            remedy = "for a step before the start, use an agent without schedule and with restart: transient"
+            report.fault(_link(agent, written).key, f"{target.agent_type} is a job, and never ready; {remedy}")
         else:
             possible.append((target.agent_type, condition))
             if condition is Condition.COMPLETED and (problem := _never_completes(target)):

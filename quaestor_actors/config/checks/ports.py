@@ -68,7 +68,7 @@ def check_claims(claims: Iterable[Claim], *, report: Report, same_interface: Cal
             if _share_a_host(other, claim) and same_interface(other.host_name, claim.host_name)
         ]
         if taken and claim.place is not None:
-            where = f", in line {taken[0].place.line}" if taken[0].place is not None else ""
+            where = f", in {taken[0].place.line_from(claim.place)}" if taken[0].place is not None else ""
             report.fault(claim.place, f"port {claim.port} is taken by {taken[0].owner}{where}; use another one")
         earlier.setdefault(claim.port, []).append(claim)
 

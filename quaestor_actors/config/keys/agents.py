@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
+from types import MappingProxyType
 from typing import TYPE_CHECKING
 
 import yaml
 
+from quaestor_actors.config.keys.defaults import with_defaults
 from quaestor_actors.config.keys.entries import KeyEntry, key_path
 from quaestor_actors.config.keys.models import AgentKeys
 from quaestor_actors.config.keys.sections import Section, read_entries, read_section
@@ -15,7 +18,7 @@ from quaestor_actors.config.yaml.values import described, is_null, shown
 from quaestor_actors.core.spec import LOAD_BALANCER, Floating
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
     from quaestor_actors.config.yaml.report import Place, Report
 
@@ -41,8 +44,10 @@ class AgentSection:
         return self.agent_type == LOAD_BALANCER and "executablePath" not in self.section.entries
 
 
-def read_agents(entry: KeyEntry | None, report: Report) -> tuple[AgentSection, ...]:
-    """Read all agents, in either form; report the faults of each."""
+def read_agents(
+    entry: KeyEntry | None, report: Report, defaults: Mapping[str, KeyEntry] = MappingProxyType({})
+) -> tuple[AgentSection, ...]:
+    """Read all agents, in either form and with the entries of `agentDefaults`; report the faults of each."""
     if entry is None:
         return ()
     if isinstance(entry.node, yaml.MappingNode) and _is_one_agent(entry.node):
@@ -50,9 +55,9 @@ def read_agents(entry: KeyEntry | None, report: Report) -> tuple[AgentSection, .
         return ()
     if isinstance(entry.node, yaml.MappingNode):
         named = read_entries(entry.node, None, report=report, path=entry.value.path)
-        agents = [_named_agent(name, agent, report) for name, agent in named.items()]
+        agents = [_named_agent(name, agent, report, defaults) for name, agent in named.items()]
     elif isinstance(entry.node, yaml.SequenceNode):
-        agents = [_listed_agent(item, entry.item(at), report) for at, item in enumerate(entry.node.value)]
+        agents = [_listed_agent(item, entry.item(at), report, defaults) for at, item in enumerate(entry.node.value)]
     else:
         report.fault(entry.value, f"expected a list of agents, found {described(entry.node)}")
         return ()
@@ -67,7 +72,7 @@ def _is_one_agent(node: yaml.MappingNode) -> bool:
     )
 
 
-def _listed_agent(node: yaml.Node, place: Place, report: Report) -> AgentSection:
+def _listed_agent(node: yaml.Node, place: Place, report: Report, defaults: Mapping[str, KeyEntry]) -> AgentSection:
     if name := _name_around(node):
         report.fault(place, f"in a list write agentType: {shown(name)}, and the other keys below that")
         # The key is there, only in the wrong form. So it is not reported as missing.
@@ -75,7 +80,8 @@ def _listed_agent(node: yaml.Node, place: Place, report: Report) -> AgentSection
         return AgentSection(
             section=read_section(None, AgentKeys, report=report, place=place), agent_type="", type_place=place
         )
-    section = read_section(node, AgentKeys, report=report, place=place)
+    completed = partial(with_defaults, defaults=defaults, name="")
+    section = read_section(node, AgentKeys, report=report, place=place, completed=completed)
     is_missing = "agentType" not in section.entries and "agentType" not in section.broken
     if isinstance(node, yaml.MappingNode) and is_missing:
         report.fault(place, "agentType is missing")
@@ -92,9 +98,10 @@ def _name_around(node: yaml.Node) -> str:
     return key.value if is_inner and key.value.lower() not in {name.lower() for name in AgentKeys.names()} else ""
 
 
-def _named_agent(name: str, entry: KeyEntry, report: Report) -> AgentSection:
+def _named_agent(name: str, entry: KeyEntry, report: Report, defaults: Mapping[str, KeyEntry]) -> AgentSection:
     node = None if is_null(entry.node) else entry.node
-    section = read_section(node, AgentKeys, report=report, place=entry.value)
+    completed = partial(with_defaults, defaults=defaults, name=name)
+    section = read_section(node, AgentKeys, report=report, place=entry.value, completed=completed)
     if "agentType" in section.entries:
         agent_type = section.keys.agent_type or ""
         return AgentSection(section=section, agent_type=agent_type, type_place=section.place_of("agentType"))
@@ -105,11 +112,11 @@ def _named_agent(name: str, entry: KeyEntry, report: Report) -> AgentSection:
 
 def check_unique(agents: Iterable[AgentSection], report: Report) -> None:
     """Report agents that have the same type within one cluster."""
-    first_lines: dict[str, int] = {}
+    first: dict[str, Place] = {}
     for agent in agents:
         # Files and actors are named after types, and commands find them in any case.
         name = agent.agent_type.lower()
-        if name and name in first_lines:
-            message = f"the agent type {agent.agent_type} is already in line {first_lines[name]}; use another name"
-            report.fault(agent.type_place, message)
-        first_lines.setdefault(name, agent.type_place.line)
+        if name and name in first:
+            where = first[name].line_from(agent.type_place)
+            report.fault(agent.type_place, f"the agent type {agent.agent_type} is already in {where}; use another name")
+        first.setdefault(name, agent.type_place)

@@ -83,7 +83,7 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
         ),
         "incidents": (
             "Kinds of incidents: `given_up`, `unhealthy`, `host_lost`, `etcd_away`, `deploy_failed`, "
-            "`certificate`. Default: all."
+            "`certificate`, `job_failed`. Default: all."
         ),
         "agents": "Names of agents and actors; only their incidents count. Default: all incidents.",
         "unhealthySeconds": (
@@ -141,6 +141,7 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
         "environmentVariables": (
             "Added to the launcher's environment; `{HostName}` and `{Port}` stand for those of the member."
         ),
+        "envFile": "A private file with further variables, or a list of them; see secrets.",
         "workingDirectory": "Absolute, or relative to the folder of the configuration. Default: the launcher's.",
         "user": (
             "Name or number of the user, whose groups the members get; only root can set another user. "
@@ -269,6 +270,20 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
         "count": "Of `floating`: the number of members on all hosts together. Default: 1.",
         "spread": "Of `floating`: no host runs a second member while another host has none. Default: true.",
         "prefer": "Of `floating`: preferred hosts, the best first; a running member is not moved for them.",
+        "schedule": (
+            'When the job runs: a cron expression in quotes, `"*/5 * * * *"`, or `@daily`; `manual`: only '
+            "with `quaestor run-now`."
+        ),
+        "timeZone": "Of a job: the zone of its schedule, `Europe/Berlin`. Default: the machine's.",
+        "missedRuns": (
+            "Of a job that could not start within a minute of its time: `skip` waits for the next time, "
+            "`catch_up` runs it once as soon as possible. Default: skip."
+        ),
+        "overlappingRuns": (
+            "Of a job that is due while it still runs: `skip` leaves that time out, `queue` runs it once more"
+            " afterwards, `replace` stops the present run first. Default: skip."
+        ),
+        "maxRunSeconds": "Of a job: a run that takes longer is stopped, and has failed. Default: no limit.",
         "excludeFromServiceRegistry": "Members run, but clients do not get their addresses. Default: false.",
         "endpoints": "Further members of the same etcd, `[host:port, ...]`; the first that answers is used.",
         "hosts": (

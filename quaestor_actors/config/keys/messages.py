@@ -120,7 +120,7 @@ def probably_meant(key: str, known: tuple[str, ...]) -> str | None:
 def unknown_key(key: str, known: tuple[str, ...]) -> str:
     """Return the message for an unknown key."""
     if key == "<<":
-        return "YAML 1.2 has no merge key `<<`; write the keys out"
+        return "YAML 1.2 has no merge key `<<`; use agentDefaults, or write the keys out"
     if our_key(key, known) is None and (note := advice_on(key)):
         return f"unknown key ({note})"
     if meant := probably_meant(key, known):

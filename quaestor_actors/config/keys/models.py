@@ -50,23 +50,24 @@ from quaestor_actors.config.keys.value_rules import (
     ReceiverName,
     Restarts,
     Retries,
+    Schedule,
     Seconds,
     ServiceName,
     ShutdownWord,
     SignalName,
     SomeProcesses,
+    TimeZone,
     Truth,
     Umask,
     UrlPath,
     UserName,
     VariableName,
-    VariableValue,
     WebAddress,
     word_of,
 )
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.restart import AutoShutdown, RestartType, Strategy
-from quaestor_actors.core.spec import ADMIN_PORT, ApplyChanges, FailedChange, IncidentKind
+from quaestor_actors.core.spec import ADMIN_PORT, ApplyChanges, FailedChange, IncidentKind, MissedRuns, OverlappingRuns
 
 StrategyWord = Annotated[Strategy, word_of(Strategy)]
 AutoShutdownWord = Annotated[AutoShutdown, word_of(AutoShutdown)]
@@ -252,7 +253,8 @@ class AgentKeys(Keys):
     agent_type: Name | None = None
     executable_path: FileName | None = None
     command_line_arguments: Arguments = ""
-    environment_variables: dict[VariableName, VariableValue] = Field(default_factory=dict)
+    environment_variables: dict[VariableName, str] = Field(default_factory=dict)
+    env_file: tuple[FileName, ...] = ()
     process_count: ProcessCount = 1
     floating: dict[str, object] | None = None
     """Read as `FloatingKeys`."""
@@ -301,6 +303,12 @@ class AgentKeys(Keys):
     max_surge: ProcessCount | None = None
     settle_seconds: Seconds = 5.0
 
+    schedule: Schedule | None = None
+    time_zone: TimeZone | None = None
+    missed_runs: Annotated[MissedRuns, word_of(MissedRuns)] = MissedRuns.SKIP
+    overlapping_runs: Annotated[OverlappingRuns, word_of(OverlappingRuns)] = OverlappingRuns.SKIP
+    max_run_seconds: Period | None = None
+
     working_directory: FileName | None = None
     user: str | None = None
     umask: Umask | None = None
@@ -315,6 +323,23 @@ class AgentKeys(Keys):
     lease_ttl_seconds: LeaseSeconds = 10.0
     store_user: UserName | None = None
     store_password_file: FileName | None = None
+
+
+JOB_KEYS: Final = frozenset({"timeZone", "missedRuns", "overlappingRuns", "maxRunSeconds"})
+"""The keys of an agent that need `schedule`."""
+
+SERVICE_KEYS: Final = frozenset(
+    {
+        *("processCount", "ports", "serviceNames", "excludeFromServiceRegistry", "hostName"),
+        *("useTLS", "clientCertificate", "clientPrivateKeyFile", "caCertificateFile"),
+        *("probe", "probePath", "probeCommand", "probeIntervalSeconds", "probeTimeoutSeconds"),
+        *("failureThreshold", "maxBusySeconds", "startupWaitSeconds", "startConcurrency", "drainSeconds"),
+        *("restart", "strategy", "intensity", "periodSeconds", "autoShutdown", "significant", "essential"),
+        *("backoffInitialSeconds", "backoffFactor", "backoffMaxSeconds", "backoffJitter", "stableSeconds"),
+        *("recyclingIntervalHours", "recyclingMemoryMegabytes", "maxUnavailable", "maxSurge", "settleSeconds"),
+    }
+)
+"""The keys of an agent that have no meaning beside `schedule`."""
 
 
 class LoadBalancerKeys(Keys):

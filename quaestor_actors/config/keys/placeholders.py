@@ -10,7 +10,6 @@ from quaestor_actors.core.placeholders import HOST_NAME, PORT
 
 _IN_BRACES: Final = re.compile(r"(?<![{$])\{([A-Za-z][\w-]*)\}", re.ASCII)
 _AFTER_DOLLAR: Final = re.compile(r"\$(\{HostName\}|\{Port\})")
-_OF_ENVIRONMENT: Final = re.compile(r"(?<!\$)\{env:(\w*)\}", re.ASCII | re.IGNORECASE)
 
 _SLIP: Final = 0.82
 """The share of equal letters, from 0 to 1. `Ports` and `Hostnam` are above it, `Part` and `UserName` below."""
@@ -25,12 +24,6 @@ def misspelt_placeholder(text: str) -> tuple[str, str] | None:
             if found[0] != known and _is_like(found[1], known.strip("{}")):
                 return found[0], known
     return None
-
-
-def reserved_placeholder(text: str) -> str | None:
-    """Return the name in `{env:NAME}`, a form that is reserved for later versions; None: there is none."""
-    found = _OF_ENVIRONMENT.search(text)
-    return None if found is None else found[1]
 
 
 def _is_like(name: str, known: str) -> bool:

@@ -21,7 +21,7 @@ from quaestor_actors.config.yaml.report import Place, Report, place_of
 from quaestor_actors.config.yaml.values import Value, described, is_null, plain_value
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from pydantic_core import ErrorDetails
 
@@ -88,10 +88,26 @@ def read_entries(node: yaml.Node, known: tuple[str, ...] | None, *, report: Repo
     return entries
 
 
-def read_section(node: yaml.Node | None, kind: type[KeysT], *, report: Report, place: Place) -> Section[KeysT]:
-    """Read a mapping with the keys of a model; a node of None reads as an empty mapping."""
+def read_section(
+    node: yaml.Node | None,
+    kind: type[KeysT],
+    *,
+    report: Report,
+    place: Place,
+    completed: Callable[[dict[str, KeyEntry]], dict[str, KeyEntry]] = dict,
+) -> Section[KeysT]:
+    """Read a mapping with the keys of a model; a node of None reads as an empty mapping.
+
+    Args:
+        node: the mapping.
+        kind: the model.
+        report: takes the faults.
+        place: of the mapping.
+        completed: returns the entries of the mapping together with those that it gets from elsewhere.
+    """
     entries = {} if node is None else read_entries(node, kind.names(), report=report, path=place.path)
     warn_of_unintended_values(entries, report)
+    entries = completed(entries)
     # A key with nothing after the colon counts as absent.
     entries = {key: _with_lists(key, entry, kind) for key, entry in entries.items() if not is_null(entry.node)}
     values = {key: plain_value(entry.node, as_written=_is_text(key, entry.node)) for key, entry in entries.items()}

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 _KEYS: Final = {
     "adminPort": "port",
     "address": "host hostname ip",
+    "agentDefaults": "common defaults",
     "agentType": "name type id processname containername",
     "agents": "services programs program apps processes workers",
     "allowedNetworks": "networks allow allowed",
@@ -32,6 +33,7 @@ _KEYS: Final = {
     "cookieFile": "cookie secret",
     "dependsOn": "after bindsto dependencies needs requires waitfor wants",
     "enforceMutualTls": "clientauth mtls mutualtls",
+    "envFile": "dotenv envfiles environmentfile",
     "environmentVariables": "env environ environment envs variables vars",
     "executablePath": "binary cmd command entrypoint exec execstart executable interpreter path program run script",
     "failureThreshold": "retries",
@@ -43,6 +45,7 @@ _KEYS: Final = {
     "hostName": "address bind host listen",
     "hosts": "machines nodes servers",
     "incidents": "events kinds on",
+    "include": "files import imports includes",
     "intensity": "maxrestarts maxretry restartlimit startlimitburst startretries",
     "leaseTtlSeconds": "lease leasettl ttl",
     "loadBalancerConfig": "balancer lb loadbalancer",
@@ -54,9 +57,12 @@ _KEYS: Final = {
         "gracefultimeout graceperiod killtimeout stopgraceperiod stoptimeout stopwaitsecs "
         "terminationgraceperiodseconds timeoutstopsec"
     ),
+    "maxRunSeconds": "activedeadlineseconds",
     "metrics": "prometheus",
+    "missedRuns": "catchup persistent",
     "name": "clustername",
     "notify": "alert alerting alerts notification notifications webhooks",
+    "overlappingRuns": "concurrencypolicy overlap",
     "periodSeconds": "startlimitinterval startlimitintervalsec",
     "port": "listen",
     "ports": "containerport expose listenport port",
@@ -72,6 +78,7 @@ _KEYS: Final = {
     "recyclingMemoryMegabytes": "maxmemory maxmemoryrestart memlimit memorylimit memorymax",
     "restart": "autorestart exitcodes restartpolicy successexitstatus",
     "rlimits": "limitcore limitnofile limits rlimitnofile ulimits",
+    "schedule": "cron crontab oncalendar",
     "serviceNames": "service servicename services",
     "settings": "args arguments config kwargs options parameters",
     "stableSeconds": "minuptime",
@@ -80,6 +87,7 @@ _KEYS: Final = {
         "timeoutstartsec"
     ),
     "stopSignal": "killsignal signal",
+    "timeZone": "tz",
     "to": "recipient recipients",
     "useTLS": "https secure ssl tls usessl",
     "user": "runas uid username",
@@ -99,7 +107,6 @@ _NOTES: Final = {
     "members have the groups of their user": "gid group groups",
     "signals go to all processes that a member has started": "killasgroup killmode stopasgroup",
     "there are no containers; executablePath names a program of this machine": "build image networks volumes",
-    "members inherit the launcher's variables; write others in environmentVariables": "envfile environmentfile",
     "use a comment, # ...": "comment description",
     "dependsOn sets the order of starts": "order priority",
 }

@@ -11,21 +11,40 @@ import re
 import resource
 import shlex
 import signal
+import time
+import zoneinfo
 from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC
 from difflib import get_close_matches
 from enum import StrEnum
 from typing import Annotated, Final
 
+from cronsim import CronSimError
 from pydantic import AfterValidator, BeforeValidator, Field, PlainValidator
 from pydantic_core import PydanticCustomError
 
-from quaestor_actors.config.keys.placeholders import misspelt_placeholder, reserved_placeholder
+from quaestor_actors.config.keys.placeholders import misspelt_placeholder
 from quaestor_actors.config.yaml.values import number_in, shown, truth_in
+from quaestor_actors.core.job.schedule import FIELDS, next_time
 from quaestor_actors.core.operator.scaling import MOST_MEMBERS
 from quaestor_actors.core.spec import UNLIMITED, Condition
 
 LIMITS: Final = tuple(name.removeprefix("RLIMIT_").lower() for name in dir(resource) if name.startswith("RLIMIT_"))
 """The names of this platform's resource limits."""
+
+MANUAL: Final = "manual"
+"""The schedule of a job that runs only when an operator asks."""
+_NICKNAMES: Final = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+"""As in crontab(5)."""
 
 # The longest wait for every timer of the platform: poll() counts milliseconds in 32 bits.
 _MAX_SECONDS = 2_000_000
@@ -200,12 +219,46 @@ def _arguments(text: str) -> str:
         raise _rule_error(
             "a quote is not closed, or a backslash ends the line; quote the arguments as in a shell"
         ) from None
-    if (name := reserved_placeholder(text)) is not None:
-        remedy = f"""let a shell replace it: executablePath: sh, commandLineArguments: -c 'exec PROGRAM "${name}"'"""
-        raise _rule_error(f"{{env:{shown(name)}}} is not available yet; {remedy}")
     if found := misspelt_placeholder(text):
         raise _rule_error(f"unknown placeholder {shown(found[0])} (did you mean {found[1]}?)")
     return text
+
+
+def _schedule(text: str) -> str:
+    fields = text.split()
+    word = " ".join(fields).lower()
+    if word == MANUAL or word in _NICKNAMES:
+        return _NICKNAMES.get(word, word)
+    if word == "@reboot":
+        raise _rule_error(
+            "@reboot is no time; an agent without schedule and with restart: temporary runs at each start"
+        )
+    if len(fields) not in {FIELDS, FIELDS + 1}:
+        raise _expected_error('minute, hour, day, month and weekday as in "*/5 * * * *", @daily or manual')
+    try:
+        first = next_time(" ".join(fields), time.time(), UTC)
+    except CronSimError as error:
+        field = str(error).removeprefix("Bad ").replace("-", " ")
+        raise _rule_error(f"the {field} of '{shown(text)}' is not valid; crontab(5) lists the values") from None
+    except (ValueError, TypeError):
+        # cronsim stumbles over endless numbers, and over steps of `#` and `L`.
+        raise _rule_error(f"'{shown(text)}' is no cron expression; crontab(5) lists the values") from None
+    if first is None:
+        raise _rule_error(f"'{shown(text)}' names a day that never comes; correct the day or the month")
+    return " ".join(fields)
+
+
+def _time_zone(text: str) -> str:
+    with suppress(zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
+        return zoneinfo.ZoneInfo(text).key
+    known = {name.lower(): name for name in zoneinfo.available_timezones()}
+    if text.lower() in known:
+        return known[text.lower()]
+    if not known:
+        raise _rule_error("this machine knows no time zones; install its package tzdata")
+    close = get_close_matches(text.lower()[:100], known, n=1)
+    hint = f" (did you mean {known[close[0]]}?)" if close else ""
+    raise _rule_error(f"expected a time zone such as UTC or Europe/Berlin, found text '{shown(text)}'{hint}")
 
 
 def _shutdown_action(text: str) -> str:
@@ -225,13 +278,6 @@ def _service_name(text: str) -> str:
 def _variable_name(text: str) -> str:
     if not text or not text.isprintable() or re.search(r"[\s=]", text):
         raise _rule_error(f"'{shown(text)}' cannot name an environment variable")
-    return text
-
-
-def _variable_value(text: str) -> str:
-    if (name := reserved_placeholder(text)) is not None:
-        remedy = "leave this out, as members inherit the launcher's variables, or write the value"
-        raise _rule_error(f"{{env:{shown(name)}}} is not available yet; {remedy}")
     return text
 
 
@@ -388,6 +434,8 @@ FileName = Annotated[str, AfterValidator(_file_name)]
 Name = Annotated[str, AfterValidator(_name)]
 Arguments = Annotated[str, AfterValidator(_arguments)]
 Command = Annotated[str, AfterValidator(_command)]
+Schedule = Annotated[str, AfterValidator(_schedule)]
+TimeZone = Annotated[str, AfterValidator(_time_zone)]
 UrlPath = Annotated[str, AfterValidator(_url_path)]
 WebAddress = Annotated[str, AfterValidator(_web_address)]
 HeaderName = Annotated[str, AfterValidator(_header_name)]
@@ -396,7 +444,6 @@ MailAddress = Annotated[str, AfterValidator(_mail_address)]
 Password = Annotated[str, AfterValidator(_password)]
 ServiceName = Annotated[str, AfterValidator(_service_name)]
 VariableName = Annotated[str, AfterValidator(_variable_name)]
-VariableValue = Annotated[str, AfterValidator(_variable_value)]
 SignalName = Annotated[str, AfterValidator(_signal_name)]
 Umask = Annotated[int, PlainValidator(_umask)]
 LimitName = Annotated[str, AfterValidator(_limit_name)]

@@ -33,10 +33,10 @@ def read_document(file: Path, report: Report) -> yaml.Node | None:
     return None if raw is None else document_of(raw, report)
 
 
-def document_of(raw: bytes, report: Report) -> yaml.Node | None:
-    """Return the root node of a file's content; as `read_document`."""
+def document_of(raw: bytes, report: Report, *, may_be_empty: bool = False) -> yaml.Node | None:
+    """Return the root node of a file's content; as `read_document`. A file that may be empty has no root then."""
     text = decoded(raw, report)
-    root = None if text is None else _compose(text, report)
+    root = None if text is None else _compose(text, report, may_be_empty=may_be_empty)
     if text is None or root is None or not _is_valid(root, report):
         return None
     return root if not text.unreadable or _is_utf8(root, text, report) else None
@@ -63,9 +63,9 @@ def read_bytes(file: Path, report: Report) -> bytes | None:
     return raw
 
 
-def _compose(content: Text, report: Report) -> yaml.Node | None:
+def _compose(content: Text, report: Report, *, may_be_empty: bool) -> yaml.Node | None:
     text = content.text
-    loader = Loader(text)
+    loader = Loader(text, report.file)
     try:
         root = loader.get_single_node()
     except yaml.MarkedYAMLError as error:
@@ -80,9 +80,8 @@ def _compose(content: Text, report: Report) -> yaml.Node | None:
         return None
     finally:
         loader.dispose()
-    if root is None:
+    if root is None and not may_be_empty:
         report.fault(Place(), "the file is empty")
-        return None
     return root
 
 

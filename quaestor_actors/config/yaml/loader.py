@@ -36,8 +36,9 @@ _NOTHING_MORE: Final = re.compile(r"[ \t]*(?=[#\r\n\0])")
 class Loader(yaml.SafeLoader):
     """Composes the nodes of a text."""
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, file: str = "") -> None:
         super().__init__(text)
+        self.name = file
         self._depth = 0
         self._nodes = 0
 

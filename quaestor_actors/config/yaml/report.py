@@ -24,6 +24,12 @@ class Place:
     line: int = 0
     column: int = 0
     path: str = ""
+    file: str = ""
+    """Empty: the file of the report."""
+
+    def line_from(self, other: Place) -> str:
+        """Return the line for a message about another place: `line 7`, and its file if that differs."""
+        return f"line {self.line}" if self.file == other.file else f"line {self.line} of {self.file}"
 
     def named(self, path: str) -> Place:
         """Return the same place with another path."""
@@ -52,18 +58,19 @@ def _printable(char: str) -> str:
 
 def place_of(node: yaml.Node, path: str) -> Place:
     """Return the place where a YAML node starts."""
-    return Place(line=node.start_mark.line + 1, column=node.start_mark.column + 1, path=path)
+    mark = node.start_mark
+    return Place(line=mark.line + 1, column=mark.column + 1, path=path, file=mark.name)
 
 
 @dataclass(slots=True, kw_only=True)
 class Report:
-    """All faults and warnings about one file so far. Reading continues after a fault, so one run reports all faults."""
+    """All faults and warnings about one file and the files that it names. One run reports all faults."""
 
     file: str
     is_tolerant: bool = False
     """Run the parts that can run. Something that this machine lacks for one part is then only a warning."""
     faults: list[ConfigFault] = field(default_factory=list)
-    warnings: list[tuple[int, int, str]] = field(default_factory=list)
+    warnings: list[tuple[str, int, int, str]] = field(default_factory=list)
     misspelt: set[str] = field(default_factory=set)
     """Paths that are probably misspelt in the file. They are reported as unknown keys, and not as missing."""
 
@@ -79,21 +86,26 @@ class Report:
         Raises:
             ConfigError: there are too many faults; it has those so far.
         """
+        fault = ConfigFault(
+            file=place.file or self.file,
+            line=place.line,
+            column=place.column,
+            path=place.path,
+            message=one_line(message),
+            may_pass=may_pass and self.is_tolerant,
+            is_lack=is_lack,
+        )
+        # Every agent reports a fault in its defaults.
+        if place.path.lower().startswith("agentdefaults") and fault in self.faults:
+            return
         if len(self.faults) == MAX_FAULTS:
             more = ConfigFault(file=self.file, line=0, column=0, path="", message=f"more than {MAX_FAULTS} faults")
             raise ConfigError((more, *self.sorted_faults()))
-        text = one_line(message)
-        self.faults.append(
-            ConfigFault(
-                file=self.file,
-                line=place.line,
-                column=place.column,
-                path=place.path,
-                message=text,
-                may_pass=may_pass and self.is_tolerant,
-                is_lack=is_lack,
-            )
-        )
+        self.faults.append(fault)
+
+    def about(self, file: str) -> Report:
+        """Return a report about another file, whose faults and warnings are added to this one."""
+        return replace(self, file=file, misspelt=set())
 
     def lack(self, place: Place, message: str) -> None:
         """Add something that this machine lacks and that may appear soon, such as a file.
@@ -108,13 +120,14 @@ class Report:
 
     def sorted_faults(self) -> tuple[ConfigFault, ...]:
         """Return the faults in file order, without duplicates."""
-        return tuple(sorted(set(self.faults)))
+        return tuple(sorted(set(self.faults), key=lambda fault: (fault.file != self.file, fault)))
 
     def warn(self, place: Place, message: str) -> None:
         """Add a warning about something that is valid, but probably not intended."""
-        where = f"{self.file}:{place.line}:{place.column}: {place.path}" if place.line else self.file
-        self.warnings.append((place.line, place.column, f"{where}: {message}"))
+        file = place.file or self.file
+        where = f"{file}:{place.line}:{place.column}: {place.path}" if place.line else file
+        self.warnings.append((file, place.line, place.column, f"{where}: {message}"))
 
     def warning_lines(self) -> tuple[str, ...]:
-        """Return the warnings in file order."""
-        return tuple(text for _, _, text in sorted(self.warnings))
+        """Return the warnings in file order, without duplicates."""
+        return tuple(text for *_, text in sorted(set(self.warnings), key=lambda each: (each[0] != self.file, each)))

@@ -17,6 +17,7 @@ _REMEDIES: Final = (
     (r"mapping values are not allowed", "unexpected `:`; correct the indentation, or put the text in quotes"),
     (r"could not find expected ':'", "a key without `:`; add it"),
     (r"expected <block end>", "the indentation does not match the lines above"),
+    (r"expected alphabetic or numeric character", "`*` and `&` begin aliases and anchors; put the value in quotes"),
     (r"undefined alias", "an alias (`*name`) without its anchor (`&name`)"),
     (r"duplicate anchor|second occurrence", "a second anchor (`&name`) with the same name; rename one"),
     (r"end of stream", "the file ends inside a quoted text; close the quotes"),

@@ -17,6 +17,7 @@ from types import MappingProxyType
 from typing import assert_never
 
 from quaestor_actors.core.agent import rolling, successors, trial
+from quaestor_actors.core.agent.launch import OF_JOB
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import (
     DeadlinesDue,
@@ -30,6 +31,7 @@ from quaestor_actors.core.agent.state import (
     ReplaceAll,
     RestartMember,
     RestartRolling,
+    RunDue,
     StartAll,
     StopAll,
 )
@@ -145,6 +147,7 @@ class _Decision:
         self._effects: list[Effect] = []
         self._notices: list[Notice] = []
         self._idle: set[str] = set()
+        self._is_run_due = False
         self._now = now
         self._rules = rules
         self._draw = draw
@@ -212,6 +215,9 @@ class _Decision:
                 names = tuple(name for name in event.members if self._prepare_start(name))
                 rollout = Rollout(reason=event.reason, left=names, number=self._group.rollout.number + 1)
                 self._group = replace(self._group, rollout=rollout, ends_first=False)
+            case RunDue():
+                self._is_run_due = True
+                self._apply(list(self._group.configured), StartRequested(reason=event.reason))
             case DeadlinesDue():
                 due = [m.member_id for m in self._everyone if m.deadline is not None and m.deadline <= self._now]
                 self._apply(due, DeadlinePassed())
@@ -262,6 +268,9 @@ class _Decision:
         configured = event.configured
         new = {name: self._new_member(name, event.added) for name in configured if name not in self._members}
         gone = [name for name in self._members if name not in configured]
+        # A job that becomes a service no longer waits for its time.
+        jobs = [name for name, before in self._group.configured.items() if before.startswith(OF_JOB)]
+        resting = [] if self._rules.is_job else [name for name in jobs if name in configured]
         kept = {name: self._members[name] for name in gone}
         self._members = {name: new.get(name) or self._members[name] for name in configured} | kept
         self._group = replace(self._group, configured=configured, ends_first=False)
@@ -276,7 +285,7 @@ class _Decision:
         if self._group.phase is Phase.DONE:
             self._apply(new, StopRequested(reason=f"auto shutdown: {self._group.reason}"))
             return
-        self._apply(back, StartRequested(reason=event.added))
+        self._apply([*back, *resting], StartRequested(reason=event.added))
         self._retry_changed(has_new=bool(new or back))
 
     def _new_member(self, name: str, added: str) -> Member:
@@ -338,6 +347,7 @@ class _Decision:
         self._advance_rollout()
         if self._group.phase is Phase.RUNNING:
             self._replace_rolling()
+            self._rest_job()
             self._admit_pending()
         gone = [n for n, m in self._members.items() if n not in self._group.configured and m.state in AT_REST]
         retired = {name: self._members.pop(name).incarnation for name in gone}
@@ -475,6 +485,12 @@ class _Decision:
         for name in choice.watched:
             self._members[name] = replace(self._members[name], idle_watched=True)
             self._effects.append(WatchIdle(member_id=name, incarnation=self._members[name].incarnation))
+
+    def _rest_job(self) -> None:
+        """Keep a job from starting for any other reason than a run that is due."""
+        if self._rules.is_job and not self._is_run_due:
+            pending = [name for name, member in self._members.items() if member.state is MemberState.PENDING]
+            self._apply(pending, StopRequested(reason="waits for its time"))
 
     def _admit_pending(self) -> None:
         """Let pending members start, as many at the same time as the rules allow."""

@@ -38,6 +38,7 @@ class LaunchSpec:
     """The fencing token of a floating agent's member."""
     links: tuple[tuple[str, str], ...] = field(default=(), compare=False)
     """Lead to the release, even if they lead to another one at the start."""
+    secrets: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     # New fields come last, and have a default.
 
     @property
@@ -60,6 +61,9 @@ _DIGESTED_WITHOUT_NAME: Final = frozenset({"release", "token"})
 _OF_EACH_MEMBER: Final = frozenset({"port", "token"})
 _OF_THE_AGENT: Final = frozenset(each.name for each in fields(LaunchSpec)) - _OF_EACH_MEMBER
 
+OF_JOB: Final = "job "
+"""The beginning of a job's fingerprint."""
+
 STARTED_WITH: Final = _OF_THE_AGENT | {"ports"}
 """The fields of `AgentSpec` whose change replaces members."""
 
@@ -80,6 +84,9 @@ def are_started_alike(agent: AgentSpec) -> bool:
 
 def fingerprints(agent: AgentSpec) -> dict[str, str]:
     """Return the fingerprint of each member that an agent has on this host."""
+    if agent.job is not None:
+        # A run goes on as it has begun, and the next one has the changes. Only another fencing token ends it.
+        return {name: f"{OF_JOB}{agent.token(number)}" for name, number in agent.members.items()}
     if are_started_alike(agent):
         return dict.fromkeys(agent.members, launch_spec(agent, 1).fingerprint)
     return {name: launch_spec(agent, number).fingerprint for name, number in agent.members.items()}

@@ -41,6 +41,7 @@ def rules_of(agent: AgentSpec, cluster: ClusterSpec, *, processors: int) -> Memb
         max_unavailable=agent.recycling.max_unavailable,
         max_surge=max_surge_of(agent),
         settle_s=agent.recycling.settle_s,
+        is_job=agent.job is not None,
     )
 
 

@@ -162,6 +162,13 @@ class RestartRolling:
     reason: str = BY_HAND
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RunDue:
+    """The member of a job has to run. Nothing else starts it."""
+
+    reason: str
+
+
 @dataclass(frozen=True, slots=True)
 class DeadlinesDue:
     """The deadline of any member may have passed."""
@@ -177,5 +184,6 @@ Event = (
     | MemberFact
     | RestartMember
     | RestartRolling
+    | RunDue
     | DeadlinesDue
 )

@@ -31,6 +31,7 @@ _WHAT: Final[Mapping[IncidentKind, tuple[str, str]]] = {
     IncidentKind.ETCD_AWAY: ("does not answer", "do not answer"),
     IncidentKind.DEPLOY_FAILED: ("has failed", "have failed"),
     IncidentKind.CERTIFICATE: ("has to be renewed", "have to be renewed"),
+    IncidentKind.JOB_FAILED: ("has failed", "have failed"),
 }
 """For one subject, and for several."""
 _PAST: Final = {"is": "was", "are": "were", "does": "did", "do": "did", "has": "had", "have": "had"}

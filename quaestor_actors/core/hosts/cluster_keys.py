@@ -1,11 +1,13 @@
-"""The keys in the store by which the hosts of one cluster coordinate. Each value is the name of a host.
+"""The keys in the store by which the hosts of one cluster coordinate.
 
     quaestor/clusters/{cluster}/hosts/{host}             the host is present; under its lease
     quaestor/clusters/{cluster}/coordinator              the host that coordinates; under its lease
     quaestor/clusters/{cluster}/slots/{agent}/{number}   the host on which a floating member is to run
     quaestor/clusters/{cluster}/claims/{agent}/{number}  the host that runs the member; under its lease
+    quaestor/clusters/{cluster}/jobs/{agent}/{number}    the record of a floating job
 
-Names are escaped as in the keys of locations. Keys that are spelled differently are ignored.
+All other values are the name of a host. Names are escaped as in the keys of locations. Keys that are spelled
+differently are ignored.
 """
 
 from __future__ import annotations
@@ -41,6 +43,11 @@ def slot_key(cluster: str, slot: Slot) -> str:
 def claim_key(cluster: str, slot: Slot) -> str:
     """Return the key of the claim on a member."""
     return f"{prefix_of(cluster)}claims/{_path(slot)}"
+
+
+def record_key(cluster: str, slot: Slot) -> str:
+    """Return the key of a floating job's record."""
+    return f"{prefix_of(cluster)}jobs/{_path(slot)}"
 
 
 def host_of(cluster: str, key: str) -> str | None:

@@ -24,7 +24,7 @@ from dataclasses import dataclass, field, replace
 from typing import assert_never
 
 from quaestor_actors.core.hosts import cluster_keys
-from quaestor_actors.core.hosts.grants import Grant, Leaving, RunningChanged, Term
+from quaestor_actors.core.hosts.grants import Grant, JobRecord, Leaving, RunningChanged, Term
 from quaestor_actors.core.hosts.placement import place
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import (
@@ -61,6 +61,9 @@ RETRY_S = 0.05
 """The first pause after a failure. It is short, because the next request goes to another endpoint of the store."""
 
 LAST_RETRY_S = 0.5
+
+_RECORDS_AT_ONCE = MAX_OPERATIONS // 2
+"""Each has two conditions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -127,6 +130,8 @@ class Coordination:
     """Members with a process on this host, or about to get one; None: unknown."""
     applied_grant: int = 0
     """The number of the grant that `running` results from."""
+    records: Mapping[Slot, JobRecord] = field(default_factory=dict)
+    """The records that the store should have of this host's floating jobs."""
     trouble: str | None = None
     """Why the store cannot be used at present."""
     is_leaving: bool = False
@@ -231,6 +236,21 @@ def _own_claims(state: Coordination, rules: CoordinationRules) -> dict[Slot, int
     return claims
 
 
+def stored_records(state: Coordination, rules: CoordinationRules) -> dict[Slot, JobRecord] | None:
+    """Return the records of the members that this host has claimed; None: they are not known at present.
+
+    The watch delivers changes in their order. So a host that knows its claim knows everything that the host before it
+    has written, and that host can write nothing more.
+    """
+    if not state.is_current:
+        return None
+    found = {
+        slot: (token, state.entries.get(cluster_keys.record_key(rules.cluster, slot)))
+        for slot, token in _own_claims(state, rules).items()
+    }
+    return {slot: JobRecord(token=token, text=entry.value if entry else "") for slot, (token, entry) in found.items()}
+
+
 def present_hosts(state: Coordination, rules: CoordinationRules) -> frozenset[str]:
     """Return the hosts that are present."""
     found = (cluster_keys.host_of(rules.cluster, key) for key in state.entries)
@@ -267,7 +287,7 @@ def _handle(state: Coordination, event: Event, now: float, rules: CoordinationRu
         case StoreChanged() | ChangeFailed():
             return _handle_change(state, event, now) if event.number == state.changing else state
         case RunningChanged():
-            return replace(state, running=event.running, applied_grant=event.grant)
+            return replace(state, running=event.running, applied_grant=event.grant, records=event.records)
         case Leaving():
             return replace(state, is_leaving=True)
         case _:
@@ -447,6 +467,7 @@ def _next_change(state: Coordination, now: float, rules: CoordinationRules) -> t
         return state, []
     change = (
         _announce_host(state, state.term, rules)
+        or _write_records(state, rules)
         or _release(state, state.term, rules)
         or _coordinate(state, state.term, rules)
         or _claim(state, state.term, rules)
@@ -498,7 +519,10 @@ def _place(state: Coordination, term: Term, rules: CoordinationRules) -> Change 
         for slot, host in sorted(wanted.items())
         if present.get(slot) != host
     ]
-    operations += [Delete(key=cluster_keys.slot_key(rules.cluster, slot)) for slot in sorted(present.keys() - known)]
+    for slot in sorted(present.keys() - known):
+        # The record goes first: it is found by the slot.
+        keys = (cluster_keys.record_key(rules.cluster, slot), cluster_keys.slot_key(rules.cluster, slot))
+        operations += [Delete(key=key) for key in keys if key in state.entries]
     if not operations:
         return None
     # There is one condition more than operations.
@@ -523,6 +547,20 @@ def _claim(state: Coordination, term: Term, rules: CoordinationRules) -> Change 
                 _unchanged(state, claim),
             ]
     return None
+
+
+def _write_records(state: Coordination, rules: CoordinationRules) -> Change | None:
+    """Write the records of floating jobs, each on the condition that the claim with its fencing token still holds."""
+    stored = (stored_records(state, rules) if state.records else None) or {}
+    operations: list[Operation] = []
+    conditions: list[Condition] = []
+    for slot, record in sorted(state.records.items()):
+        known = stored.get(slot)
+        if known is not None and known.token == record.token and known != record and len(operations) < _RECORDS_AT_ONCE:
+            key = cluster_keys.record_key(rules.cluster, slot)
+            operations.append(Put(key=key, value=record.text))
+            conditions += [_unchanged(state, cluster_keys.claim_key(rules.cluster, slot)), _unchanged(state, key)]
+    return (operations, conditions) if operations else None
 
 
 def _release(state: Coordination, term: Term, rules: CoordinationRules) -> Change | None:

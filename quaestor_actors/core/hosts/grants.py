@@ -7,7 +7,7 @@ several hosts need them.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from quaestor_actors.core.spec import Slot
 
@@ -34,12 +34,30 @@ class Grant:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class JobRecord:
+    """The record of a floating job, as the host with this fencing token reads it from the store, or wants it there."""
+
+    token: int
+    text: str
+    """As `core.job.record` writes it; empty: the store has none."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RecordsStored:
+    """The records that the store has of the members that this host has claimed."""
+
+    records: Mapping[Slot, JobRecord]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class RunningChanged:
     """The floating members with a process on this host have changed."""
 
     running: frozenset[Slot]
     grant: int
     """The number of the last grant that all agents of this host have applied."""
+    records: Mapping[Slot, JobRecord] = field(default_factory=dict)
+    """The records that the store should have of this host's floating jobs."""
 
 
 @dataclass(frozen=True, slots=True)

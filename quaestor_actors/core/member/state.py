@@ -76,6 +76,8 @@ class MemberRules:
     """How many members may have a successor beside them, which serves before the old process ends; 0: none."""
     settle_s: float = 0.0
     """How long the first member with a changed specification must serve before the others follow."""
+    is_job: bool = False
+    """The member runs only when `core.job.runs` says so."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -276,6 +278,8 @@ class ProcessExited:
     """The last line of its output."""
     left: str = ""
     """A process that it started, that lives on, and that cannot count as the member; as text for people."""
+    code: int | None = None
+    """Its exit code; 128 plus the number of the signal if one has ended it; None: it is unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

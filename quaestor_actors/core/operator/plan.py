@@ -182,6 +182,8 @@ def _is_another_store(old: ClusterSpec, new: ClusterSpec) -> bool:
 
 
 def _count(agent: AgentSpec) -> str:
+    if agent.job is not None:
+        return f"a job, with the schedule {agent.job.schedule or 'manual'}"
     members = "1 member" if agent.process_count == 1 else f"{agent.process_count} members"
     return members if agent.floating is None else f"{members} on all hosts together"
 
@@ -201,7 +203,11 @@ def _kept(old: AgentSpec, new: AgentSpec) -> list[Action]:
     ports, started_with = differences(old, new, only={"ports"}), differences(old, new, only=STARTED_WITH - {"ports"})
     settings = differences(old, new, without=STARTED_WITH | {"process_count"})
     replaced = [
-        _changing(name, "replace", (*started_with, *(ports if _port(old, number) != _port(new, number) else ())))
+        _changing(
+            name,
+            "replace" if new.job is None else "change",
+            (*started_with, *(ports if _port(old, number) != _port(new, number) else ())),
+        )
         for name, number in new.members.items()
         if name in before and before[name] != after[name]
     ]
@@ -292,7 +298,7 @@ def _outside_names(spec: ClusterSpec) -> Iterator[str]:
 
 def _files_of_agent(agent: AgentSpec) -> list[str | None]:
     user = None if agent.user is None else f"'{agent.user}'"
-    return [agent.working_directory, user, *_tls_files(agent.tls)]
+    return [agent.working_directory, agent.missing_env_file, user, *_tls_files(agent.tls)]
 
 
 def _tls_files(tls: ClientTls) -> list[str | None]:

@@ -234,8 +234,9 @@ def _agents_with_members(spec: ClusterSpec) -> list[AgentSpec]:
 
 
 def _members(spec: ClusterSpec, known: Mapping[str, MemberState]) -> Mapping[str, MemberState]:
+    services = (agent for agent in _agents_with_members(spec) if agent.job is None)
     return MappingProxyType(
-        {name: known.get(name, MemberState.PENDING) for agent in _agents_with_members(spec) for name in agent.members}
+        {name: known.get(name, MemberState.PENDING) for agent in services for name in agent.members}
     )
 
 

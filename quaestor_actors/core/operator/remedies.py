@@ -39,6 +39,18 @@ _OF_HEALTH_CHECKS = (
 
 _REMEDIES = (
     (
+        r"took longer than maxRunSeconds",
+        "find out why {agent} hangs, or raise its `maxRunSeconds`",
+    ),
+    (
+        r"^run \d+ (was missed|failed: lost)",
+        "run {agent} by hand if that work is still needed; `missedRuns: catch_up` makes up for missed times by itself",
+    ),
+    (
+        r"there is no envFile",
+        "create that file with mode 600, or correct `envFile` of {agent}; it then starts by itself",
+    ),
+    (
         r"No module named|ModuleNotFoundError|ImportError",
         "install the module for the Python that runs {agent}, or name another Python in `executablePath`",
     ),

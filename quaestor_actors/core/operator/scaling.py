@@ -42,6 +42,8 @@ def _why_not(agent: AgentSpec, count: int) -> str | None:
         return f"{name} is the balancer within the cluster; set `frontends` in its configuration instead"
     if name == KEY_VALUE_STORE:
         return f"{name} keeps data; change its hosts in the configuration instead"
+    if agent.job is not None:
+        return f"{name} is a job, which has one process for each run"
     if agent.numbers is not None:
         return f"the members of {name} float among the hosts; set `count` of `floating` in the configuration instead"
     if not 0 <= count <= MOST_MEMBERS:

@@ -11,12 +11,14 @@ from pathlib import Path
 
 from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.adapters.machine.user_name import user_name
+from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.history import NAME, History
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.operator import plan
 from quaestor_actors.core.operator.change import Canary, Change, Verdict
 from quaestor_actors.core.operator.history import Entry, Past, Result
 from quaestor_actors.core.spec import ApplyChanges, ClusterSpec, FailedChange
+from quaestor_actors.errors import OperationError
 
 ReadFormer = Callable[[Configuration], ClusterSpec | None]
 """Reads a configuration of the history; returns None if it cannot be used any more."""
@@ -44,13 +46,15 @@ def _out_of_force(past: Past) -> Entry | None:
 class Changes:
     """The history of one cluster, with the specifications that the launcher needs of it."""
 
-    def __init__(self, logs: Path, say: Callable[[str], None]) -> None:
+    def __init__(self, logs: Path, say: Callable[[str], None], *, runtime: Path | None = None) -> None:
         """Read nothing yet.
 
         Args:
             logs: the cluster's log directory.
             say: gets a line for the user.
+            runtime: the cluster's runtime directory, which keeps secrets; None: none are kept.
         """
+        self._runtime = runtime
         self._history = History(logs / NAME)
         self._say = say
         self._fault = ""
@@ -73,6 +77,34 @@ class Changes:
             return self._entry
         return None if self._entry.result is Result.PAUSED else self._good_entry
 
+    def _read(self) -> Past:
+        """Return the history, with the secrets that are still kept."""
+        past, runtime = self._history.read(), self._runtime
+        if runtime is None:
+            return past
+        entries = (
+            replace(each, configuration=kept_secrets.restored(each.configuration, runtime)) for each in past.entries
+        )
+        return replace(past, entries=tuple(entries))
+
+    def _keep_secrets(self, spec: ClusterSpec) -> None:
+        """Keep the secrets of a configuration, beside those to which a failed change or a rollback goes back.
+
+        Those of a failed change stay, too: the output of its members may have them, and must be masked.
+        """
+        if self._runtime is None or spec.origin is None:
+            return
+        values = (value for agent in spec.agents for _, value in agent.secrets)
+        good = self._good_entry
+        # Without secrets the history is not read.
+        is_needed = good is not None and good.former is not None and (self._runtime / kept_secrets.NAME).is_dir()
+        before = self._history.read().entry(good.former or 0) if good is not None and is_needed else None
+        needed = {each.configuration.secrets_digest for each in (good, before, self._aside) if each is not None}
+        try:
+            kept_secrets.keep(spec.origin, values, self._runtime, also=needed)
+        except (OSError, OperationError) as error:
+            self._say(f"the secrets cannot be kept, so a rollback will use those of the files: {error}")
+
     # The start of the launcher
 
     def begin(self, spec: ClusterSpec, read_former: ReadFormer, *, has_members: Callable[[], bool]) -> ClusterSpec:
@@ -85,7 +117,7 @@ class Changes:
         """
         if spec.origin is None:
             return spec
-        past = self._history.read()
+        past = self._read()
         for fault in past.unreadable:
             self._say(f"a part of the history cannot be read: {fault}")
         latest, in_force = past.entries[-1] if past.entries else None, past.in_force
@@ -114,6 +146,8 @@ class Changes:
         self._entry = entry
         if entry.result is Result.GOOD:
             self._good, self._good_entry = spec, entry
+            # After a boot they are gone.
+            self._keep_secrets(spec)
             return spec
         self._good_entry = former
         self._good = None if former is None else read_former(former.configuration)
@@ -156,14 +190,14 @@ class Changes:
 
     def configuration(self, number: int) -> Configuration | None:
         """Return a configuration of the history; None, and tell the user, if there is none of this number."""
-        if (entry := self._history.read().entry(number)) is None:
+        if (entry := self._read().entry(number)) is None:
             self._say(f"the history has no configuration {number}")
             return None
         return entry.configuration
 
     def earlier(self, number: int) -> Entry | None:
         """Return the entry of a number, or for 0 the last good one before the one in force; None: there is none."""
-        past = self._history.read()
+        past = self._read()
         return past.entry(number) if number else past.good_before
 
     def waits(self, spec: ClusterSpec, *, is_asked: bool) -> bool:
@@ -225,6 +259,7 @@ class Changes:
             set_aside=None if aside is None else aside.number,
         )
         self._report_fault()
+        self._keep_secrets(spec)
         self.change = Change(number=self._entry.number, former=former, canary=wish.canary)
         self._aside = aside
         self._note_difference(self._entry)

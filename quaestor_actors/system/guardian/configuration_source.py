@@ -43,6 +43,10 @@ class Source:
     begin_reading: Callable[[Configuration | None], PendingSpec]
     """Gets a configuration of the history, or None for the files. Returns at once; raises OperationError if it cannot
     begin."""
+    watched: tuple[str, ...] = ()
+    """The patterns of further files, as in `Configuration`. Each reading may bring others."""
+    read_at_ns: int = 0
+    """When the first reading began, since the epoch."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,6 +72,10 @@ class SourceWatch:
         self._source = source
         self._say = say
         self._files = FileWatch(source.files if source else ())
+        self._in_force: tuple[str, ...] = ()
+        """The patterns of the last configuration that could be used."""
+        self._read_at_ns = source.read_at_ns if source else 0
+        self.follow(source.watched if source else ())
         self._look_at = time.monotonic() + LOOK_AT_FILES_S if source else None
         self._reading: _Reading | None = None
         self.refusal = ""
@@ -88,6 +96,11 @@ class SourceWatch:
     def leading_file(self) -> str | None:
         """The first of the files as an absolute path, with its links; None: there are no files."""
         return None if self._source is None else str(self._source.files[0].absolute())
+
+    def follow(self, patterns: tuple[str, ...]) -> None:
+        """Watch the further files of a configuration that has just been read."""
+        self._in_force = patterns
+        self._files.follow(patterns, read_at_ns=self._read_at_ns)
 
     def has_changed(self) -> bool:
         """Check the files if it is time to; return whether they have changed."""
@@ -130,6 +143,7 @@ class SourceWatch:
         """
         self.cancel()
         self._files.forget_changes()
+        self._read_at_ns = time.time_ns()
 
     def is_read(self) -> bool:
         """Return whether a reading has ended, or taken too long: then call `finish`."""
@@ -155,6 +169,9 @@ class SourceWatch:
         try:
             spec = reading.pending.result()
         except ConfigError as error:
+            # The remedy may be a change of a file that only the refused configuration names.
+            named = () if error.read is None else error.read.watched
+            self._files.follow((*self._in_force, *named), read_at_ns=self._read_at_ns)
             if error.spec is None or not (running is None or lacks_nothing_new(running, error.spec)):
                 self._refuse(why, error)
                 return None

@@ -156,7 +156,7 @@ class Guardian:
         self._logs = runtime_directory.log_directory(environ, spec.name)
         self._log_path = self._logs / f"system{environ.get('QUAESTOR_LOGFILE_SUFFIX', '')}.log"
         self._log: SystemLog | None = None
-        self._changes = Changes(self._logs, self._say)
+        self._changes = Changes(self._logs, self._say, runtime=self._directory)
         self._folders = (base_directory, self._directory, self._agents_directory)
         self._other_directories = [each / spec.name for each in runtime_directory.other_base_directories(environ)]
         self._stop_at: float | None = None
@@ -528,6 +528,8 @@ class Guardian:
     def _use_read(self, spec: ClusterSpec, tree: ActorTree) -> None:
         """Use a new specification, unless the cluster refuses it, or it has to wait for an operator."""
         spec = plan.in_former_order(self._spec, spec)
+        if spec.origin is not None and not self._wish.is_rollback:
+            self._source.follow(spec.origin.watched)
         refusal = plan.diff(self._spec, spec).refusal
         self._note_refusal(refusal or "")
         if refusal is None and self._changes.waits(spec, is_asked=self._wish.how != SAVED):

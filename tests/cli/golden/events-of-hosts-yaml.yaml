@@ -11,6 +11,9 @@ events:
   incarnation: null
   failed: null
   restarts: null
+  run: null
+  exit_code: null
+  duration_s: null
   cluster_host: a1
 - at: '1970-01-12T13:46:27.655+00:00'
   kind: registry
@@ -22,6 +25,9 @@ events:
   incarnation: null
   failed: null
   restarts: null
+  run: null
+  exit_code: null
+  duration_s: null
   cluster_host: a2
 - at: '1970-01-12T13:46:30.000+00:00'
   kind: location
@@ -33,6 +39,9 @@ events:
   incarnation: null
   failed: null
   restarts: null
+  run: null
+  exit_code: null
+  duration_s: null
   cluster_host: a3
 - at: '1970-01-12T13:46:31.000+00:00'
   kind: member
@@ -44,6 +53,9 @@ events:
   incarnation: 5
   failed: true
   restarts: 4
+  run: null
+  exit_code: null
+  duration_s: null
   cluster_host: a4
 - at: '1970-01-12T13:46:31.000+00:00'
   kind: member
@@ -55,4 +67,7 @@ events:
   incarnation: 1
   failed: null
   restarts: 0
+  run: null
+  exit_code: null
+  duration_s: null
   cluster_host: a5

@@ -11,6 +11,9 @@ events:
   incarnation: null
   failed: null
   restarts: null
+  run: null
+  exit_code: null
+  duration_s: null
 - at: '1970-01-12T13:46:27.655+00:00'
   kind: registry
   subject: registry
@@ -21,6 +24,9 @@ events:
   incarnation: null
   failed: null
   restarts: null
+  run: null
+  exit_code: null
+  duration_s: null
 - at: '1970-01-12T13:46:30.000+00:00'
   kind: location
   subject: Worker at localhost:5162
@@ -31,6 +37,9 @@ events:
   incarnation: null
   failed: null
   restarts: null
+  run: null
+  exit_code: null
+  duration_s: null
 - at: '1970-01-12T13:46:31.000+00:00'
   kind: member
   subject: Worker/2
@@ -41,6 +50,9 @@ events:
   incarnation: 5
   failed: true
   restarts: 4
+  run: null
+  exit_code: null
+  duration_s: null
 - at: '1970-01-12T13:46:31.000+00:00'
   kind: member
   subject: Worker/1
@@ -51,3 +63,6 @@ events:
   incarnation: 1
   failed: null
   restarts: 0
+  run: null
+  exit_code: null
+  duration_s: null

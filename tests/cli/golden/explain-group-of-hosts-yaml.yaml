@@ -18,6 +18,9 @@ events:
   incarnation: null
   failed: null
   restarts: null
+  run: null
+  exit_code: null
+  duration_s: null
 - at: '1970-01-12T13:46:28.000+00:00'
   kind: peers
   subject: shop/server_a
@@ -28,6 +31,9 @@ events:
   incarnation: null
   failed: null
   restarts: null
+  run: null
+  exit_code: null
+  duration_s: null
 advice: []
 output: []
 output_path: null

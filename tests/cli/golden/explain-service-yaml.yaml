@@ -18,6 +18,9 @@ events:
   incarnation: null
   failed: null
   restarts: null
+  run: null
+  exit_code: null
+  duration_s: null
 advice: []
 output: []
 output_path: null

@@ -108,6 +108,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:21:20.000+00:00'
   for_s: 1520.0
   has_failed_lately: true
@@ -136,6 +137,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -164,6 +166,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -192,6 +195,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -220,6 +224,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -248,6 +253,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:39.000+00:00'
   for_s: 1.0
   has_failed_lately: true
@@ -276,6 +282,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -304,6 +311,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -332,6 +340,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false

@@ -34,6 +34,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:21:20.000+00:00'
   for_s: 1520.0
   has_failed_lately: true
@@ -60,6 +61,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -86,6 +88,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:39.000+00:00'
   for_s: 1.0
   has_failed_lately: true
@@ -112,6 +115,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -138,6 +142,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false

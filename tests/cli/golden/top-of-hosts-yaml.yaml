@@ -108,6 +108,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:21:20.000+00:00'
   for_s: 1520.0
   has_failed_lately: true
@@ -139,6 +140,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -170,6 +172,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -201,6 +204,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -232,6 +236,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -263,6 +268,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:39.000+00:00'
   for_s: 1.0
   has_failed_lately: true
@@ -294,6 +300,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -325,6 +332,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -356,6 +364,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false

@@ -34,6 +34,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:21:20.000+00:00'
   for_s: 1520.0
   has_failed_lately: true
@@ -63,6 +64,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -92,6 +94,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:39.000+00:00'
   for_s: 1.0
   has_failed_lately: true
@@ -121,6 +124,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -150,6 +154,7 @@ members:
   failing_since: null
   beside: ''
   is_changed: false
+  job: null
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false

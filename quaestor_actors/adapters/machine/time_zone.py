@@ -1,0 +1,26 @@
+"""Time zones by name, and the zone of this machine."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from datetime import UTC, tzinfo
+from pathlib import Path
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+_OF_MACHINE = Path("/etc/localtime")
+
+
+def time_zone(name: str | None) -> tzinfo:
+    """Return a zone; without a name the one in TZ, else that of the machine, else UTC; see tzset(3).
+
+    Raises:
+        ZoneInfoNotFoundError: this machine does not know the name.
+    """
+    if name is not None:
+        return ZoneInfo(name)
+    with suppress(ZoneInfoNotFoundError, ValueError, OSError):
+        return ZoneInfo(os.environ.get("TZ", "").removeprefix(":"))
+    with suppress(ValueError, OSError), _OF_MACHINE.open("rb") as file:
+        return ZoneInfo.from_file(file, key=os.path.realpath(_OF_MACHINE).rpartition("zoneinfo/")[2])
+    return UTC

@@ -1,0 +1,1 @@
+"""Jobs: agents whose one member runs by the clock."""

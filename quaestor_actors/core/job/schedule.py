@@ -1,0 +1,45 @@
+"""The times of a cron expression. Times are seconds since the epoch.
+
+cronsim reads the expression as Debian's cron does. The rules for daylight saving are ours, because cron runs
+`0 */2 * * *` and `*/5 2 * * *` twice in the hour that repeats:
+
+- A schedule with all 24 hours keeps its pace through both changes.
+- Any other schedule names times of day. A time that occurs twice counts the first time. A time that is left out counts
+  at the end of the gap.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta, tzinfo
+from typing import Final
+
+from cronsim import CronSim
+
+FIELDS: Final = 5
+"""Without the seconds, which may come first."""
+_HOURS: Final = 24
+
+
+def next_time(schedule: str, after: float, zone: tzinfo) -> float | None:
+    """Return the first time of a schedule after a moment; None: there is none within 50 years.
+
+    Raises:
+        cronsim.CronSimError: the schedule is no cron expression.
+    """
+    # With seconds, cronsim applies no rules of its own to daylight saving.
+    expression = f"0 {schedule}" if len(schedule.split()) == FIELDS else schedule
+    start = datetime.fromtimestamp(int(after), zone)
+    paced = CronSim(expression, start)
+    if len(paced.hours) == _HOURS:
+        times = (each.timestamp() for each in paced)
+    else:
+        times = (_first_moment(each, zone) for each in CronSim(expression, start.replace(tzinfo=None)))
+    return next((at for at in times if at > after), None)
+
+
+def _first_moment(time_of_day: datetime, zone: tzinfo) -> float:
+    """Return the first moment at which the clocks of a zone show this time or a later one."""
+    local = time_of_day.replace(tzinfo=zone, fold=0)
+    while local.astimezone(UTC).astimezone(zone).replace(tzinfo=None) != local.replace(tzinfo=None):
+        local = local.replace(second=0) + timedelta(minutes=1)
+    return local.timestamp()
