@@ -47,6 +47,15 @@ groups:
             the last reason, `quaestor events {{ $labels.member }}` all of them, and `quaestor logs {{ $labels.member }}` its
             output.
 
+      - alert: QuaestorJobFailed
+        expr: quaestor_job_failing == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The job {{ $labels.agent }} at {{ $labels.instance }} has failed"
+          description: >-
+            A run has failed or was missed, and none has succeeded since. `quaestor explain {{ $labels.agent }}` shows its last
+            runs and its output. When the cause is gone, `quaestor run-now {{ $labels.agent }}` runs it again.
+
       - alert: QuaestorHostLost
         expr: >-
           min by (cluster, host)

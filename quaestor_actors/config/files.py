@@ -5,14 +5,13 @@ from __future__ import annotations
 import glob
 import hashlib
 import os
-from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.config.keys.variables import with_variables
 from quaestor_actors.config.locate import configuration_file, leading_file, warn_of_unread
 from quaestor_actors.config.yaml.document import document_of, read_bytes
-from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, usual_name
+from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, matches, usual_name
 from quaestor_actors.files.folder_names import links_in, stable_name, still_there
 from quaestor_actors.files.paths import absolute
 
@@ -76,16 +75,16 @@ class ConfigFiles:
     def matching(self, pattern: str) -> list[Path]:
         """Return the files that a pattern of `include` names, in the order of their names, and watch for others."""
         self._watched[self._pattern(pattern)] = None
-        return self._on_disk(pattern)
+        return self._matches(pattern)
 
     def unread_beside(self, read: Container[Path], pattern: str) -> list[Path]:
         """Return the files of a wider pattern that are not read."""
-        return [file for file in self._on_disk(pattern) if file not in read]
+        return [file for file in self._matches(pattern) if file not in read]
 
     def _pattern(self, pattern: str) -> str:
         return absolute(Path(glob.escape(str(self.folder)), pattern))
 
-    def _on_disk(self, pattern: str) -> list[Path]:
+    def _matches(self, pattern: str) -> list[Path]:
         found = sorted(glob.glob(pattern, root_dir=self.folder))  # noqa: PTH207 - Path.glob takes hidden files, too
         return [self.directory / name for name in found if self._may_be_included(self.folder / name)]
 
@@ -158,7 +157,7 @@ class FormerFiles(ConfigFiles):
         self._contents = {Path(name): content for name, content in configuration.files.items()}
         self._secrets, self._watched = {}, {}
         self._is_carried = not configuration.digest
-        """The files come from another host, and are not written yet. The files that they include are on the disk."""
+        """The files come from another host, and are not written yet. This host may have further ones to include."""
 
     def leading(self, file_name: str) -> Path:  # noqa: ARG002 - overrides
         """Return the leading file."""
@@ -169,12 +168,10 @@ class FormerFiles(ConfigFiles):
         found = (file for file in self._contents if file.parent == self.folder and usual_name(file.name) == file_name)
         return next(found, self.folder / file_name)
 
-    def _on_disk(self, pattern: str) -> list[Path]:
-        if self._is_carried:
-            return super()._on_disk(pattern)
-        parts = Path(self._pattern(pattern)).parts
-        found = (file for file in self._contents if len(file.parts) == len(parts) and self._may_be_included(file))
-        return sorted((file for file in found if all(map(fnmatchcase, file.parts, parts))), key=str)
+    def _matches(self, pattern: str) -> list[Path]:
+        whole = self._pattern(pattern)
+        found = {file for file in self._contents if matches(str(file), whole) and self._may_be_included(file)}
+        return sorted(found.union(super()._matches(pattern) if self._is_carried else ()), key=str)
 
     def has(self, file: Path) -> bool:
         """Return whether there was a file."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 
 CLUSTER_FILE = "quaestor.cluster.config.yml"
 LOAD_BALANCER_FILE = "quaestor.loadbalancer.config.yml"
@@ -13,6 +14,12 @@ LOAD_BALANCER_FILE = "quaestor.loadbalancer.config.yml"
 def usual_name(file_name: str) -> str:
     """Return the usual spelling of a file's name, which may be in any case, and end in `.yaml`."""
     return re.sub(r"\.yaml$", ".yml", file_name.lower())
+
+
+def matches(path: str, pattern: str) -> bool:
+    """Return whether a pattern of glob(7) names a path. Both are absolute."""
+    names, parts = path.split("/"), pattern.split("/")
+    return len(names) == len(parts) and all(map(fnmatchcase, names, parts))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,6 +12,7 @@ from support.event_rings import events_in
 from support.simple_tree import agent, cluster, simple_tree
 
 from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.present_troubles import LastViews, of_tree
 from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.job.record import Record, Run, record_in, text_of
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
@@ -111,6 +112,16 @@ def test__job__starts_at_its_times_alone_and_keeps_each_result(start):
         ("running", 2, None, None),
         ("succeeded", 2, 0, None),
     ]
+
+
+def test__failure__is_a_trouble_until_a_run_succeeds(start):
+    tree, views, kinds = start(job("0 0 1 1 *")), LastViews(), []
+    for end in (3, None, 0):
+        tree.command(Command.RUN_NOW, "Backup")
+        tree.command(Command.STOP, "Backup") if end is None else finish(tree, end)
+        views.replace(tree.status())
+        kinds.append([each.kind for each in of_tree(views, host="", at=0.0) if not isinstance(each, str)])
+    assert kinds == [["job_failed"], ["job_failed"], []]
 
 
 @pytest.mark.parametrize(

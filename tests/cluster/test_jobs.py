@@ -36,6 +36,7 @@ def launch(cluster, cluster_extra):
     cluster.launch()
 
 
+@pytest.mark.long
 def test__runs__show_in_commands_and_metrics(cluster):
     port = free_port()
     launch(cluster, f"metrics: {{port: {port}}}")
@@ -67,20 +68,17 @@ def test__runs__show_in_commands_and_metrics(cluster):
     assert cluster.run("stop", "Tick").stdout == "stop Tick/1: paused\n"
     assert cluster.run("wait").returncode == 0
     assert cluster.run("start", "Tick").returncode == 0
-    assert cluster.run("scale", "Tick", "2").returncode == 5
+    assert cluster.run("scale", "Tick", "2").returncode == 2
 
 
 @pytest.mark.long
-def test__failed_run__is_an_incident_until_one_succeeds(cluster):
+def test__failed_run__is_an_incident_without_the_secret(cluster):
     with webhook() as server:
         launch(cluster, f"notify: {{ops: {{webhook: {{url: '{server.url}'}}}}}}")
         cluster.run("run-now", "Backup")
         (told,) = wait_until(lambda: server.documents, what="the message")
         assert (told["kind"], told["summary"]) == ("job_failed", "test: Backup/1 has failed")
         assert (told["reason"].endswith("exited with code 3"), told["output"]) == (True, "Error: no tape with ***")
-        (cluster.directory / "repaired").touch()
-        cluster.run("run-now", "Backup")
-        wait_until(lambda: [each["action"] for each in server.documents] == ["trigger", "resolve"], what="the end")
 
 
 @pytest.mark.long

@@ -58,6 +58,9 @@ AGENTS = """
   ports: [SLOW]
   startupWaitSeconds: 1000
   clusterShutdownAction: Kill
+- agentType: Backup
+  executablePath: /bin/false
+  schedule: manual
 - agentType: LoadBalancer
   hostName: 127.0.0.1
   ports: [BALANCER]
@@ -131,6 +134,7 @@ def break_everything(hosts: list[HostCluster], etcd: EtcdCluster, broken: Path) 
     file.write_text(file.read_text().replace("Worker {Port} 0 0", "Worker {Port} no number"))
     wait_until(lambda: "rolled_back" in first.run("history", "-o", "json").stdout, what="the end of the trial")
     broken.touch()
+    assert first.run("run-now", "Backup").returncode == 1
     for name in ("Fragile/1", "Slow/1"):
         os.kill(first.member(name)["pid"], signal.SIGKILL)
     first.wait_for_member("Fragile/1", "failed")

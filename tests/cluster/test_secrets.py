@@ -69,6 +69,7 @@ def test__secret__changes_member_by_member_goes_back_if_it_fails_and_shows_nowhe
     cluster.stop(signal.SIGKILL)
     cluster.launch(wait_for="is in force again")
     wait_for_result(cluster, 3, "rolled_back")
+    cluster.wait_for_member("Web/2", "serving")
     assert cluster.run("restart", "Web/2").returncode == 0
     assert (passwords(cluster), cluster.member("Web/1")["pid"]) == (["second"] * 2, before[0])
 
@@ -102,6 +103,7 @@ def test__files_that_appear_and_go__are_changes(cluster):
     cluster.wait_for_output(f"{included}:2:70: agents.More.probe")
     included.write_text(included.read_text().replace("probe: no", "probe: none"))
     cluster.wait_for_member("More/1", "serving")
-    assert cluster.run("history", "--files", "more.yml", str(cluster.status()["change"]["number"])).stdout
+    number = str(cluster.status()["change"]["number"])
+    assert cluster.run("history", number, "--files", "conf.d/more.yml").stdout == included.read_text()
     included.unlink()
     wait_until(lambda: len(cluster.status()["members"]) == 2, what="the end of the included agent")

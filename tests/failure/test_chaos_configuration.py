@@ -62,3 +62,19 @@ def test__one_file_for_cluster_and_balancer__is_copied_with_other_ports(tmp_path
     ports = {spec.balancer.port, *spec.agents[0].ports}
     assert len(ports) == 3
     assert not ports & {25150, 25161, 25162}
+
+
+@pytest.mark.parametrize("own", ["", "agents: {Own: {ports: 25160}}"])
+def test__copy__has_the_included_agents_with_their_defaults_and_secrets__but_no_jobs(tmp_path, own):
+    original, folder = tmp_path / "original", tmp_path / "copy"
+    original.mkdir()
+    folder.mkdir()
+    defaults = "agentDefaults: {executablePath: sh, envFile: a.env}"
+    (original / CLUSTER_FILE).write_text(f"clusterConfig: {{name: c}}\n{defaults}\ninclude: '*.yml'\n{own}")
+    (original / "a.yml").write_text("agents:\n  Web: {ports: '{env:PORT}'}\n  Backup: {schedule: '@daily'}")
+    (original / "empty.yml").touch()
+    (original / "a.env").write_text("A=1")
+    (original / "a.env").chmod(0o600)
+    agents = make_copy(original, folder, name="copy", environ={"PATH": "/bin", "PORT": "25161"}).spec.agents
+    assert [agent.agent_type for agent in agents] == [*(["Own"] if own else []), "Web"]
+    assert all(agent.secrets == (("A", "1"),) and agent.ports[0] not in {25160, 25161} for agent in agents)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest, ConfigurationWanted
+from quaestor_actors.config import load_cluster
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
@@ -30,12 +32,17 @@ class Launcher:
         self.file.write_bytes(b"old")
         self.answer: ClusterSpec | ConfigError = RUNNING
         self.read: list[Configuration | None] = []
+        self.loads = False
+        """Whether the answer comes from the real loader."""
         self.said: list[str] = []
         files = (self.file, folder / FILE, self.balancer_file)
         self.changes = AskedChanges(Source(files=files, begin_reading=self._begin), self.said.append)
 
     def _begin(self, configuration: Configuration | None) -> Launcher:
         self.read.append(configuration)
+        if self.loads:
+            loaded = load_cluster(self.file.parent, environ={}, former=configuration)
+            self.answer = replace(loaded.spec, origin=loaded.configuration)
         self._readable, writable = os.pipe()
         os.close(writable)
         return self
@@ -92,8 +99,29 @@ def test__no_files_come__those_on_the_disk_are_read(launcher: Launcher) -> None:
     assert launcher.read == [None]
 
 
-@pytest.mark.parametrize("name", ["quaestor.config.yml", "../quaestor.cluster.config.yml", "cookie", ""])
-def test__another_file_comes__is_refused(launcher: Launcher, name: str) -> None:
+@pytest.mark.parametrize("name", ["/etc/a.yml", "../quaestor.cluster.config.yml", "a/../../b.yml", ""])
+def test__file_outside_the_folder_comes__is_refused(launcher: Launcher, name: str) -> None:
     with pytest.raises(OperationError, match="come from another host"):
         launcher.ask((FILE, b"new"), (name, b"new"))
     assert launcher.file.read_bytes() == b"old"
+
+
+INCLUDING = (FILE, b"clusterConfig: {name: demo}\ninclude: conf.d/*.yml")
+INCLUDED = ("conf.d/a.yml", b"agents: {a: {executablePath: /bin/sh}}")
+
+
+@pytest.mark.parametrize("name", ["quaestor.config.yml", "cookie", "conf.d/a.txt"])
+def test__file_comes_that_is_not_included__is_refused(launcher, name):
+    launcher.loads = True
+    assert launcher.ask(INCLUDING, (name, b"new")).refusal.endswith(f"come from another host, not {name}")
+    assert list(launcher.file.parent.iterdir()) == [launcher.file]
+
+
+def test__included_files_come__are_written__unless_this_host_has_further_ones(launcher):
+    launcher.loads = True
+    assert [agent.agent_type for agent in launcher.ask(INCLUDING, INCLUDED).spec.agents] == ["a"]
+    written = launcher.file.parent / INCLUDED[0]
+    assert written.read_bytes() == INCLUDED[1]
+    refusal = launcher.ask(INCLUDING, ("conf.d/b.yml", b"")).refusal
+    assert refusal == f"it includes {written}, which the carried files lack; remove it there, or add it to them"
+    assert list(written.parent.iterdir()) == [written]

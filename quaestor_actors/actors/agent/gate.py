@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from functools import partial
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.adapters.members import start_needs
@@ -52,8 +51,8 @@ class AgentGate:
 
         During a trial, members may start if the machine has everything for either specification.
         """
-        lacking = partial(self._owner.outside.make, start_needs.lacking)
-        before, self.missing = self.missing, "" if former is not None and not lacking(former) else lacking(spec)
+        can_go_on = former is not None and not self._owner.outside.make(start_needs.lacking, former)
+        before, self.missing = self.missing, "" if can_go_on else self._owner.outside.make(start_needs.lacking, spec)
         self._owner.wake_at(WAKE_KEY, self._owner.outside.clock() + LOOK_EVERY_S if self.missing else None)
         if self.missing == before:
             return ()

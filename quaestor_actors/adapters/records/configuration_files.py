@@ -25,6 +25,7 @@ def write(contents: Mapping[Path, bytes]) -> None:
         for file, content in contents.items():
             if not file.exists() or file.read_bytes() != content:
                 place = os.path.realpath(file)
+                Path(place).parent.mkdir(parents=True, exist_ok=True)
                 unfinished.append((_write_beside(place, content, file if file.exists() else model), place))
         while unfinished:
             os.replace(*unfinished[0])  # noqa: PTH105 - two texts

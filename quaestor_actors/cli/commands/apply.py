@@ -29,7 +29,7 @@ from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.goals.following import Order, follow
 from quaestor_actors.cli.goals.goals import Goal, goals_of_plan
 from quaestor_actors.cli.options import carry_option, cluster_option, hosts_option
-from quaestor_actors.core.configuration import LOAD_BALANCER_FILE, Configuration, usual_name
+from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.operator.change import Canary, typed_canary
 from quaestor_actors.core.operator.history import Result
 from quaestor_actors.core.operator.plan import summed_up
@@ -216,12 +216,14 @@ def round_of(directory: Path, hosts: str | None, timeout_s: float = TIMEOUT_S, *
     """Return a round of the hosts that an operator has named; with `carry` the files of this host go along."""
     if hosts is None:
         raise click.UsageError("--carry needs --hosts: say --hosts all, or name some")
-    found = read_for(directory).configuration.files if carry else {}
-    if included := [name for name in list(found)[1:] if usual_name(Path(name).name) != LOAD_BALANCER_FILE]:
-        remedy = "copy the folder to the hosts, and leave out --carry"
-        raise click.UsageError(f"--carry takes no included files, such as {included[0]}: {remedy}")
-    files = tuple((Path(name).name, content) for name, content in found.items())
+    files = _carried(read_for(directory).configuration) if carry else ()
     return begin(directory, hosts, ConfigurationRequest(request_id="", by=user_name(), files=files), timeout_s)
+
+
+def _carried(configuration: Configuration) -> tuple[tuple[str, bytes], ...]:
+    """Return the files within the folder of a configuration, by their paths there. Its `envFile`s stay on this host."""
+    within = ((name, path) for name, path in configuration.by_name.items() if name != path)
+    return tuple((name, configuration.files[path]) for name, path in within)
 
 
 def confirm() -> None:

@@ -62,8 +62,8 @@ RETRY_S = 0.05
 
 LAST_RETRY_S = 0.5
 
-_RECORDS_AT_ONCE = MAX_OPERATIONS // 2
-"""Each has two conditions."""
+_RECORDS_AT_ONCE = MAX_OPERATIONS // 3
+"""Each has three conditions."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -556,10 +556,13 @@ def _write_records(state: Coordination, rules: CoordinationRules) -> Change | No
     conditions: list[Condition] = []
     for slot, record in sorted(state.records.items()):
         known = stored.get(slot)
-        if known is not None and known.token == record.token and known != record and len(operations) < _RECORDS_AT_ONCE:
-            key = cluster_keys.record_key(rules.cluster, slot)
+        is_behind = known is not None and known.token == record.token and known != record
+        # The record of a job that is no longer configured is deleted with its slot, and must not come back.
+        slot_key = cluster_keys.slot_key(rules.cluster, slot)
+        if is_behind and slot_key in state.entries and len(operations) < _RECORDS_AT_ONCE:
+            key, claim = cluster_keys.record_key(rules.cluster, slot), cluster_keys.claim_key(rules.cluster, slot)
             operations.append(Put(key=key, value=record.text))
-            conditions += [_unchanged(state, cluster_keys.claim_key(rules.cluster, slot)), _unchanged(state, key)]
+            conditions += [_unchanged(state, each) for each in (claim, slot_key, key)]
     return (operations, conditions) if operations else None
 
 

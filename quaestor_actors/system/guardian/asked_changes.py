@@ -8,7 +8,7 @@ from pathlib import Path
 
 from quaestor_actors.actors.messages.configuration import ConfigurationWanted
 from quaestor_actors.adapters.records import configuration_files
-from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, usual_name
+from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, matches, usual_name
 from quaestor_actors.core.operator import plan
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import OperationError
@@ -91,6 +91,8 @@ class AskedChanges:
             self._readings.remove(reading)
             spec = reading.watch.finish(running)
             refusal = reading.watch.refusal if spec is None else plan.diff(running, spec).refusal
+            if not refusal and reading.files and spec is not None and spec.origin is not None:
+                refusal = _misfit(reading.files, spec.origin)
             if not refusal and not reading.wanted.request.only_plans and reading.files:
                 try:
                     configuration_files.write(reading.files)
@@ -117,15 +119,33 @@ def _placed(carried: tuple[tuple[str, bytes], ...], own: tuple[Path, ...]) -> di
     """
     if not carried:
         return {}
-    contents = {usual_name(name): content for name, content in carried}
+    contents = {usual_name(name): content for name, content in carried if usual_name(name) in _CARRIED}
+    included = {name: content for name, content in carried if usual_name(name) not in _CARRIED}
     there = {usual_name(file.name): file for file in reversed(own) if file.exists()}
-    if strange := [name for name in (*contents, usual_name(own[0].name)) if name not in _CARRIED]:
-        raise OperationError(f"only {' and '.join(_CARRIED)} come from another host, not {strange[0]}")
+    strange = [name for name in included if name.startswith("/") or {"", ".", ".."} & {*name.split("/")}]
+    if strange or usual_name(own[0].name) not in _CARRIED:
+        raise OperationError(_only_carried((*strange, own[0].name)[0]))
     places = {name: there.get(name, own[0].parent / name) for name in _CARRIED if name in contents or name in there}
     try:
-        return {file: contents[name] if name in contents else file.read_bytes() for name, file in places.items()}
+        placed = {file: contents[name] if name in contents else file.read_bytes() for name, file in places.items()}
     except OSError as error:
         raise OperationError(f"{error.filename} cannot be read: {error.strerror}") from error
+    return placed | {own[0].parent / name: content for name, content in included.items()}
+
+
+def _misfit(placed: Mapping[Path, bytes], read: Configuration) -> str:
+    """Return why this host would not have the configuration of the other one with these files; empty: it would."""
+    for name, path in read.by_name.items():
+        if name != path and Path(path) not in placed:
+            # It may have the agents that somebody needs here, so only a person removes it.
+            return f"it includes {path}, which the carried files lack; remove it there, or add it to them"
+        if usual_name(name) not in _CARRIED and not any(matches(path, pattern) for pattern in read.watched):
+            return _only_carried(name)
+    return ""
+
+
+def _only_carried(name: str) -> str:
+    return f"only {', '.join(_CARRIED)} and the files that they include come from another host, not {name}"
 
 
 _CARRIED = (CLUSTER_FILE, LOAD_BALANCER_FILE)
