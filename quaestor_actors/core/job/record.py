@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import dataclass, field, fields
 from enum import StrEnum
 from typing import Any, Final
 
@@ -101,7 +101,12 @@ class Record:
 
 def text_of(record: Record) -> str:
     """Return a record as JSON."""
-    return json.dumps({"version": VERSION, **asdict(record)}, separators=(",", ":"))
+    # `asdict` would copy each value, and hundreds of jobs may be due at once.
+    return json.dumps({"version": VERSION, **_fields_of(record)}, separators=(",", ":"), default=_fields_of)
+
+
+def _fields_of(part: Any) -> dict[str, Any]:
+    return {name: getattr(part, name) for name in part.__slots__}
 
 
 def record_in(text: str) -> Record:

@@ -122,9 +122,7 @@ def is_of_operator(event: Event) -> bool:
 def next_look(job: Job, now: Now, rules: JobRules) -> float | None:
     """Return when time alone next changes the job, in monotonic seconds; None: never."""
     due, limit_s = job.record.due, rules.spec.max_run_s
-    waits_s = [] if rules.spec.schedule is None else [LOOK_EVERY_S]
-    if job.next_after is not None and job.next_after[1] is not None:
-        waits_s.append(job.next_after[1] - now.wall)
+    waits_s = [] if job.next_at is None else [LOOK_EVERY_S, job.next_at - now.wall]
     if due is not None and due.at is not None and not due.is_patient:
         waits_s.append(due.at + LATE_S - now.wall)
     if job.began is not None and limit_s is not None:
@@ -190,7 +188,7 @@ class _Decision:
                     passed.append(event)
                 case MemberFact(fact=StartRequested()) | RestartMember() | RestartRolling():
                     # `restart all` must not run every job.
-                    self._record = replace(self._record, paused="")
+                    self._resume()
                 case MemberFact(fact=DrainRequested()) | ReplaceAll():
                     pass
                 case MemberFact(fact=ProcessExited() as fact) if event.member_id == self._rules.member_id:
@@ -202,6 +200,10 @@ class _Decision:
         if self._rules.member_id not in self.group.configured or self.group.phase is Phase.STOPPING:
             self._give_up_start(self.group.reason or "no longer placed on this host")
         self._note_end(before, end)
+
+    def _resume(self) -> None:
+        if (record := self._record).paused:
+            self._record = replace(record, paused="", covered=coverage.extended(record.covered, self._now.wall))
 
     def _give_up_start(self, reason: str) -> None:
         if self.job.awaits_start and (run := self._record.running) is not None:
@@ -280,6 +282,8 @@ class _Decision:
     def look_at_clock(self) -> None:
         """Deal with the times of the schedule that have passed."""
         spec, now, record = self._rules.spec, self._now.wall, self._record
+        if record.paused:
+            return
         schedule = f"{spec.schedule} {self._rules.zone}"
         if record.schedule != schedule or coverage.covered_until(record.covered, now) is None:
             # A new schedule has missed nothing.
@@ -290,8 +294,6 @@ class _Decision:
             return
         self._record = replace(record, covered=coverage.extended(record.covered, now, first_open=first))
         self._next_time()
-        if record.paused:
-            return
         recent = first if first >= now - LATE_S else next_time(spec.schedule, now - LATE_S, self._rules.zone)
         catches_up = spec.missed is MissedRuns.CATCH_UP
         missed = Due(at=first, reason=f"catches up on {self._shown(first)}", is_patient=True)

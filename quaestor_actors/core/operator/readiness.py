@@ -37,6 +37,7 @@ class Readiness:
 
     members: Mapping[str, MemberState] = field(default_factory=lambda: MappingProxyType({}))
     """Every configured member."""
+    has_jobs: bool = False
     balancer_awaited: bool = False
     """The cluster's own balancer does not listen yet."""
     missing: str = "starting the tree"
@@ -126,6 +127,7 @@ def create(spec: ClusterSpec, *, now: float, watchdog_interval_s: float | None) 
     """Return the state at the start of the launcher."""
     return Readiness(
         members=_members(spec, {}),
+        has_jobs=_has_jobs(spec),
         balancer_awaited=spec.balancer is not None,
         deadline=now + TREE_START_S + ready_within_s(spec),
         # The first status is sent at once.
@@ -150,7 +152,7 @@ def decide(state: Readiness, event: Event, now: float) -> Step:
             effects = (FeedWatchdog(),) if state.awaits_answer else ()
             state = replace(state, awaits_answer=False, missing="")
         case ReloadCompleted():
-            state = replace(state, members=_members(event.spec, state.members))
+            state = replace(state, members=_members(event.spec, state.members), has_jobs=_has_jobs(event.spec))
             if state.announced:
                 return _announce(state, now)
         case TimePassed():
@@ -176,7 +178,8 @@ def status_of(state: Readiness) -> str:
     if state.missing:
         return state.missing
     if not state.members:
-        return "balancer starting" if state.balancer_awaited else "running, without members"
+        running = "running, with jobs alone" if state.has_jobs else "running, without members"
+        return "balancer starting" if state.balancer_awaited else running
     states = list(state.members.values())
     stopped = states.count(MemberState.STOPPED)
     failed = states.count(MemberState.FAILED)
@@ -231,6 +234,10 @@ def _longest_chain(spec: ClusterSpec, takes_s: Callable[[AgentSpec], float]) -> 
 
 def _agents_with_members(spec: ClusterSpec) -> list[AgentSpec]:
     return [agent for agent in spec.agents if not agent.is_builtin_balancer]
+
+
+def _has_jobs(spec: ClusterSpec) -> bool:
+    return any(agent.job is not None for agent in spec.agents)
 
 
 def _members(spec: ClusterSpec, known: Mapping[str, MemberState]) -> Mapping[str, MemberState]:
