@@ -28,6 +28,7 @@ MARK = "Example: "
 COMMANDS = {
     # The verb; its module in `cli.commands`; its function there; its description in `quaestor --help`.
     "init": ("init", "init", "Write a configuration for your program."),
+    "import": ("importing", "import_", "Translate the files of supervisord, pm2, systemd and others."),
     "check": ("check", "check", "Check the configuration and start nothing."),
     "cluster": ("launch", "cluster", "Run a cluster until Ctrl+C; the sample if there is no other."),
     "status": ("status", "status", "Show the members of a running cluster."),

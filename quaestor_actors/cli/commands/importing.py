@@ -1,0 +1,98 @@
+"""`quaestor import`: translate the files of another tool, list what has no counterpart, and check the result."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from pathlib import Path
+
+import click
+
+from quaestor_actors.cli.commands.check import check
+from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.files.folder_names import current_folder, stable_name
+
+KINDS = ("supervisord", "pm2", "procfile", "process-compose", "systemd", "docker-compose")
+
+
+@click.command("import")
+@click.option(
+    "-c",
+    "--configDir",
+    "--config-dir",
+    "directory",
+    type=click.Path(path_type=Path, file_okay=False),
+    default=Path(),
+    metavar="DIR",
+    help="Folder of the new file. Default: the current one.",
+)
+@click.option(
+    "--from",
+    "kind",
+    type=click.Choice(KINDS, case_sensitive=False),
+    metavar="TOOL",
+    help=f"{', '.join(KINDS)}. Default: name and content of the files tell.",
+)
+@click.option("--name", metavar="NAME", help="Name of the cluster. Default: that of the project, or of its folder.")
+@click.option("--env", "profile", default="", metavar="NAME", help="For pm2: add the variables of env_NAME.")
+@click.option("--force", is_flag=True, help="Replace a configuration that is there.")
+@click.argument("files", nargs=-1, required=True, type=click.Path(path_type=Path, readable=False), metavar="FILE...")
+def import_(
+    files: tuple[Path, ...], *, directory: Path, kind: str | None, name: str | None, profile: str, force: bool
+) -> None:
+    """Write a configuration from the files of supervisord, pm2, foreman, process-compose, systemd or docker-compose.
+
+    It keeps their comments, lists each setting that has no counterpart, and ends with `quaestor check`, whose exit code
+    it has. It runs nothing from the files. FILE may be a folder.
+
+    Example: quaestor import /etc/supervisor/supervisord.conf -c /etc/quaestor
+    """
+    # Only this verb needs these packages, and only when it runs.
+    from quaestor_actors.config import CLUSTER_FILE
+    from quaestor_actors.config.keys.value_rules import name_problem
+    from quaestor_actors.config.locate import FILE_OF_BOTH, configuration_file, spellings
+    from quaestor_actors.importing.agents import plain_name
+    from quaestor_actors.importing.kinds import imported
+    from quaestor_actors.importing.notes import report
+    from quaestor_actors.importing.writing import configuration_text
+
+    if name is not None and (problem := name_problem(name)):
+        raise click.BadParameter(problem, param_hint="--name")
+    folder = stable_name(directory)
+    file = configuration_file(folder, CLUSTER_FILE)
+    there = [*spellings(folder, CLUSTER_FILE), *spellings(folder, FILE_OF_BOTH)]
+    if there and not force:
+        raise ConflictError(f"{directory / there[0].name} is there already; nothing was written (--force replaces it)")
+    found = imported(files, kind=kind, profile=profile)
+    name = name or plain_name(found.name) or "cluster"
+    is_private = not found.sources.are_public
+    _write(file, configuration_text(found, name=name, folder=folder), is_private=is_private)
+    counts = f"{_counted(len(found.agents), 'agent')} from {_counted(found.programs, 'program')} of {found.kind}"
+    privacy = "; only you may read it, because not everybody may read its sources" if is_private else ""
+    click.echo(f"wrote {directory / file.name}: {counts}{privacy}")
+    if lines := list(report(found)):
+        click.echo("\n".join(["", "Left out, or different here (the file has the same notes):", *lines, ""]))
+    where = "" if folder == current_folder() else f" -c {shlex.quote(str(directory))}"
+    click.echo(f"quaestor check{where}:")
+    click.get_current_context().invoke(check, config_directory=directory, host=None)
+    click.echo(f"next: stop the programs in {found.kind}; then `quaestor cluster{where}` runs them", err=True)
+
+
+def _counted(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"
+
+
+def _write(file: Path, text: str, *, is_private: bool) -> None:
+    """Put the whole file in its place at once: a running cluster may watch it."""
+    new = file.with_name(f".{file.name}.{os.getpid()}")
+    try:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        descriptor = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if is_private else 0o666)
+        try:
+            with os.fdopen(descriptor, "w", encoding="utf-8") as stream:
+                stream.write(text)
+            new.replace(file)
+        finally:
+            new.unlink(missing_ok=True)
+    except OSError as error:
+        raise OperationError(f"cannot write {file}: {error.strerror}; name another folder with -c") from error

@@ -1,0 +1,1 @@
+"""Translates the configuration of another tool into ours. Nothing in this room runs anything from its input."""

@@ -1,0 +1,1 @@
+"""Reads the file formats of other tools into trees that know the line of each value."""

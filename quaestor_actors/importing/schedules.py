@@ -1,0 +1,114 @@
+"""Turns the schedules of other tools into the five fields of cron."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from quaestor_actors.importing.references import NoCounterpartError
+
+_DAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
+_OF_SYSTEMD: Final = {
+    "minutely": "* * * * *",
+    "hourly": "0 * * * *",
+    "daily": "0 0 * * *",
+    # Weeks begin on Monday here, and on Sunday for @weekly.
+    "weekly": "0 0 * * 1",
+    "monthly": "0 0 1 * *",
+    "quarterly": "0 0 1 1,4,7,10 *",
+    "semiannually": "0 0 1 1,7 *",
+    "yearly": "0 0 1 1 *",
+    "annually": "0 0 1 1 *",
+}
+_CALENDAR: Final = re.compile(
+    r"(?:(?P<days>[a-z][a-z,.-]*?),?(?: |$))?"
+    r"(?:(?:\*-)?(?P<month>[\d*,./]+)-(?P<day>[\d*,./]+)(?: |$))?"
+    r"(?:(?P<hour>[\d*,./]+):(?P<minute>[\d*,./]+)(?::0+)?)?",
+    re.ASCII,
+)
+_NO_CRON: Final = "the five fields of cron cannot say this; write `schedule` by hand"
+_MINUTE: Final = 60
+_HOURS: Final = 24
+
+
+def from_cron(text: str) -> str:
+    """Return a schedule of five fields for one that may have seconds before them.
+
+    Raises:
+        NoCounterpartError: there is none.
+    """
+    match text.split():
+        case [second, *fields] if len(fields) == len("mhdmw") and re.fullmatch("0+", second):
+            return " ".join(fields)
+        case [_, _, _, _, _] as fields:
+            return " ".join(fields)
+        case ["@hourly" | "@daily" | "@weekly" | "@monthly" | "@yearly" as word]:
+            return word
+        case _:
+            raise NoCounterpartError(_NO_CRON)
+
+
+def from_interval(seconds: float) -> str:
+    """Return a schedule whose runs are this far apart.
+
+    Raises:
+        NoCounterpartError: there is none.
+    """
+    minutes, hours = seconds / _MINUTE, seconds / _MINUTE / _MINUTE
+    if minutes.is_integer() and 0 < minutes < _MINUTE and _MINUTE % minutes == 0:
+        return f"*/{minutes:g} * * * *"
+    if hours.is_integer() and 0 < hours < _HOURS and _HOURS % hours == 0:
+        return f"0 */{hours:g} * * *"
+    if hours in {_HOURS, len(_DAYS) * _HOURS}:
+        return _OF_SYSTEMD["daily" if hours == _HOURS else "weekly"]
+    raise NoCounterpartError(_NO_CRON)
+
+
+def from_calendar(text: str) -> tuple[str, str]:
+    """Return the schedule and the time zone of systemd's `OnCalendar=`. The zone may be empty.
+
+    Raises:
+        NoCounterpartError: there is no such schedule.
+    """
+    words = text.split()
+    zone = words.pop() if len(words) > 1 and re.fullmatch(r"UTC|[A-Z][A-Za-z]+/[\w/+-]+", words[-1]) else ""
+    event = " ".join(words).lower()
+    if event in _OF_SYSTEMD:
+        return _OF_SYSTEMD[event], zone
+    found = _CALENDAR.fullmatch(event)
+    # systemd wants both the day of the week and that of the month to match; cron is content with one.
+    if found is None or (found["days"] and (found["day"] or "*") != "*"):
+        raise NoCounterpartError(_NO_CRON)
+    fields = (
+        _field(found["minute"] or "0", 0, 59),
+        _field(found["hour"] or "0", 0, 23),
+        _field(found["day"] or "*", 1, 31),
+        _field(found["month"] or "*", 1, 12),
+        _weekdays(found["days"]) if found["days"] else "*",
+    )
+    return " ".join(fields), zone
+
+
+def _field(text: str, lowest: int, highest: int) -> str:
+    parts = []
+    for part in text.split(","):
+        found = re.fullmatch(r"(\*|\d\d?)(?:\.\.(\d\d?))?(/\d\d?)?", part)
+        if found is None:
+            raise NoCounterpartError(_NO_CRON)
+        first, last, step = found[1] if found[1] == "*" else str(int(found[1])), found[2], found[3] or ""
+        if last:
+            first = f"{first}-{int(last)}"
+        elif step and first != "*":
+            first = "*" if int(first) == lowest else f"{first}-{highest}"
+        parts.append(first + step)
+    return ",".join(parts)
+
+
+def _weekdays(text: str) -> str:
+    days: list[int] = []
+    for part in text.split(","):
+        names = [name[:3] for name in re.split(r"\.\.|-", part)]
+        if not set(names) <= set(_DAYS):
+            raise NoCounterpartError(_NO_CRON)
+        days += range(_DAYS.index(names[0]) + 1, _DAYS.index(names[-1]) + 2)
+    return ",".join(str(day) for day in sorted({day % len(_DAYS) for day in days}))

@@ -1,0 +1,160 @@
+"""Reads the files of another tool, and remembers their comments and who may read them."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import stat
+from bisect import bisect_right
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from quaestor_actors.config.yaml.report import one_line
+from quaestor_actors.errors import ConfigError, ConfigFault
+from quaestor_actors.files.folder_names import current_folder
+
+MOST_BYTES: Final = 2 * 1024 * 1024
+
+_NOT_UTF_8: Final = re.compile("[\udc80-\udcff]")
+_COMMENT_MARKS: Final = re.compile(r"^\s*(?:[#;]+|//|/\*+|\*+(?!/)) ?|\*{1,9}/$")
+_STRANGERS: Final = (
+    (re.compile("^\x1b", re.MULTILINE), "a colour code of a terminal; copy the text without colours"),
+    (re.compile("\0"), "a NUL; the file is no text, or partly UTF-16; save it as UTF-8"),
+    (
+        re.compile(r"^(?:<{7}|>{7}) ", re.MULTILINE),
+        "a mark of an unfinished merge; choose one side, and remove the marks",
+    ),
+)
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Origin:
+    """A line of a file."""
+
+    file: Path
+    """The absolute path."""
+    line: int = 0
+    """1-based; 0 means the whole file."""
+
+    @property
+    def name(self) -> str:
+        """The file as the user would type it."""
+        here = current_folder()
+        return one_line(str(self.file.relative_to(here) if self.file.is_relative_to(here) else self.file))
+
+    def __str__(self) -> str:
+        return f"{self.name}:{self.line}" if self.line else self.name
+
+    def error(self, message: str) -> ConfigError:
+        """Return the error for bad input at this line."""
+        return ConfigError((ConfigFault(file=str(self), line=0, column=0, path="", message=one_line(message)),))
+
+
+class Source:
+    """The text of one file, whose lines end with a line feed."""
+
+    def __init__(self, file: Path, raw: bytes) -> None:
+        self.file = file
+        self.comments: dict[int, list[str]] = {}
+        """The comments above and beside each line that has more than a comment."""
+        encoding = json.detect_encoding(raw)
+        try:
+            text = raw.decode(encoding, errors="surrogateescape" if encoding.startswith("utf-8") else "strict")
+        except UnicodeDecodeError:
+            raise Origin(file).error("is no text in UTF-8 or UTF-16; save it as UTF-8") from None
+        # DOS ends text files with this character. A file that was joined from two may have a second byte order mark.
+        text = re.sub("\r\n?", "\n", text.removesuffix("\x1a")).replace("\n\ufeff", "\n").lstrip("\ufeff")
+        self._unreadable = [found.start() for found in _NOT_UTF_8.finditer(text)]
+        self.text = _NOT_UTF_8.sub(lambda found: bytes([ord(found[0]) - 0xDC00]).decode("cp1252", "replace"), text)
+        self._starts = [0, *(found.end() for found in re.finditer("\n", text))]
+        for pattern, message in _STRANGERS:
+            if found := pattern.search(text):
+                raise self.origin_at(found.start()).error(message)
+
+    def origin_at(self, offset: int) -> Origin:
+        """Return the line of a place in the text."""
+        return Origin(self.file, bisect_right(self._starts, offset))
+
+    def keep_comments(self, spans: Iterable[tuple[int, int]]) -> None:
+        """Remember the comments, given by their starts and ends in the text, in order.
+
+        Raises:
+            ConfigError: a byte outside of them is not UTF-8.
+        """
+        spans = list(spans)
+        pieces, last = [], 0
+        for start, end in spans:
+            pieces += [self.text[last:start], re.sub("[^\n]", " ", self.text[start:end])]
+            last = end
+        code = "".join(pieces) + self.text[last:]
+        if (at := next((at for at in self._unreadable if code[at] != " "), None)) is not None:
+            raise self.origin_at(at).error(f"a byte is not UTF-8 (in Windows-1252 it is {code[at]}); save it as UTF-8")
+        owners = _owners(self.text.split("\n"), code.split("\n"))
+        self.comments = {}
+        for start, end in spans:
+            owner = owners[self.origin_at(start).line]
+            said = [_COMMENT_MARKS.sub("", line).rstrip() for line in self.text[start:end].split("\n")]
+            self.comments.setdefault(owner, []).extend(line for line in said if line)
+
+
+def _owners(lines: list[str], code: list[str]) -> dict[int, int]:
+    """Return for each line the one that a comment in it is about: the next with code, as a rule.
+
+    Comments that end a paragraph with code, or the file, belong to the last line with code.
+    """
+    owners: dict[int, int] = {}
+    waiting: list[int] = []
+    last, is_after_code = 0, False
+    for number, (line, its_code) in enumerate(zip(lines, code, strict=True), 1):
+        waiting.append(number)
+        if its_code.strip():
+            last = number
+        if its_code.strip() or (is_after_code and not line.strip()):
+            owners |= dict.fromkeys(waiting, last)
+            waiting, is_after_code = [], last == number
+    return owners | dict.fromkeys(waiting, last)
+
+
+class Sources:
+    """All files that an import has read."""
+
+    def __init__(self) -> None:
+        self.files: dict[Path, Source] = {}
+
+    def read(self, file: Path, named_at: Origin | None = None) -> Source:
+        """Return a file. `named_at` is the line of another file that names it.
+
+        Raises:
+            ConfigError: it cannot be read, or is no text.
+        """
+        file = absolute(file)
+        if file not in self.files:
+            place, name = named_at or Origin(file), f"{file}: " if named_at else ""
+            try:
+                if not stat.S_ISREG(file.stat().st_mode):
+                    raise place.error(f"{name}not an ordinary file; name a file of settings")
+                with file.open("rb") as stream:
+                    raw = stream.read(MOST_BYTES + 1)
+            except OSError as error:
+                raise place.error(f"{name}{error.strerror}; name a file that this user can read") from None
+            if len(raw) > MOST_BYTES:
+                raise place.error(f"{name}larger than 2 MiB, which is too much for a configuration; split it")
+            self.files[file] = Source(file, raw)
+        return self.files[file]
+
+    @property
+    def are_public(self) -> bool:
+        """Whether every user of this machine may read all of the files."""
+        real = [file.resolve() for file in self.files]
+        folders = {folder for file in real for folder in file.parents}
+        return all(file.stat().st_mode & stat.S_IROTH for file in real) and all(
+            folder.stat().st_mode & stat.S_IXOTH for folder in folders
+        )
+
+
+def absolute(path: Path) -> Path:
+    """Return a path from the root, with its links: a link such as `current` shall lead to the next release, too."""
+    return Path(os.path.abspath(path))  # noqa: PTH100 - `resolve` would follow them
