@@ -29,12 +29,12 @@ SAMPLES = {
 }
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
 @pytest.mark.parametrize("kind", KINDS)
-def test_the_content_tells_the_tool_in_any_encoding_and_the_comment_stays(kind: str, encoding: str) -> None:
-    result = translated({"web.txt": SAMPLES[kind].replace("\n", "\r\n").encode(encoding)}, is_checked=False)
-    assert result.command("web") == ["sleep", "9"]
-    assert "  # gr\u00fcn\n  - agentType: web\n" in result.text
+def test_the_content_tells_the_tool_in_any_encoding_and_the_comment_stays(kind: str) -> None:
+    for encoding in ("utf-8-sig", "utf-16", "cp1252"):
+        result = translated({"web.txt": SAMPLES[kind].replace("\n", "\r\n").encode(encoding)}, is_checked=False)
+        assert result.command("web") == ["sleep", "9"]
+        assert "  # gr\u00fcn\n  - agentType: web\n" in result.text
 
 
 def test_it_writes_lists_and_checks(folder: Path) -> None:

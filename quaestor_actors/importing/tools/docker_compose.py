@@ -285,8 +285,11 @@ def _lifetime(agent: Agent, settings: Settings) -> None:
     settings.move("scale", "processCount", quantities.count)
     deploy.move("replicas", "processCount", quantities.count)
     for part, memory in ((settings, "mem_limit"), (limits, "memory")):
-        part.move(memory, "memoryLimitMegabytes", quantities.megabytes)
-        part.move("cpus", "cpuLimit", quantities.number)
+        # 0 means no limit.
+        if megabytes := part.value(memory, quantities.megabytes, 0):
+            agent.set("memoryLimitMegabytes", megabytes, part.origin(memory))
+        if processors := part.value("cpus", quantities.number, 0.0):
+            agent.set("cpuLimit", processors, part.origin("cpus"))
     if rlimits := _rlimits(settings.part("ulimits")):
         agent.set("rlimits", rlimits, settings.origin("ulimits"))
     if settings.items("profiles"):
