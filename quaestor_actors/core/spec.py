@@ -107,7 +107,7 @@ class Condition(StrEnum):
     """The condition that an agent must meet before another one that depends on it may start."""
 
     STARTED = "started"
-    """Every member has a process."""
+    """Every member has a process, or has completed."""
     SERVING = "serving"
     """Every member serves."""
     COMPLETED = "completed"

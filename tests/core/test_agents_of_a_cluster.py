@@ -125,8 +125,9 @@ DONE = Member(member_id="W/3", state=MemberState.STOPPED, completed=True, wanted
 def test__report_of__group__all_members_must_have_reached_it() -> None:
     assert report(SERVES).reached == {STARTED, SERVING}
     assert report(SERVES, STARTS).reached == {STARTED}
-    assert report(SERVES, DONE).reached == frozenset()
-    assert report(DONE).reached == {COMPLETED}
+    assert report(SERVES, DONE).reached == {STARTED}
+    assert report(DONE).reached == {STARTED, COMPLETED}
+    assert report(replace(DONE, completed=False)).reached == frozenset()
 
 
 def test__report_of__foreign_process_of_another_user__has_started() -> None:
@@ -218,6 +219,11 @@ def test__done__never__ends_nothing() -> None:
 def test__stop_ranks__dependent_agents_stop_first() -> None:
     agents = (agent("A"), agent("B", ("A", SERVING)), agent("C", ("B", SERVING)), agent("D", ("A", SERVING)))
     assert cluster_agents.stop_ranks(agents) == {"A": 2, "B": 1, "C": 0, "D": 1}
+
+
+def test__stop_ranks__each_agent_needs_all_before_it__takes_each_one_once() -> None:
+    agents = [agent(f"A{number}", *((f"A{each}", SERVING) for each in range(number))) for number in range(100)]
+    assert list(cluster_agents.stop_ranks(agents).values()) == list(range(100))[::-1]
 
 
 def test__stop_ranks__no_dependencies__all_at_once() -> None:

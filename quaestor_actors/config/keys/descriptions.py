@@ -161,8 +161,9 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
         ),
         "dependsOn": (
             "Mapping from other agent types to the state that they must reach before this agent starts: "
-            "`serving` (every member serves), `started` (every member has a process), `completed` (every "
-            "member has ended normally); a list means `serving`. Agents stop in the reverse order."
+            "`serving` (every member serves), `started` (every member has a process, or has completed), "
+            "`completed` (every member has ended normally); a list means `serving`. Agents stop in the "
+            "reverse order."
         ),
         "hostName": (
             "Host name by which health checks and clients reach the members. Default: localhost; with `hosts`"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from graphlib import TopologicalSorter
 from types import MappingProxyType
 from typing import Any, assert_never
 
@@ -151,7 +152,7 @@ def report_of(group: Group) -> AgentReport:
         return AgentReport(phase=group.phase, reason=group.reason, **_replacement_fields(group))
     configured = [member for name, member in group.members.items() if name in group.configured]
     reached = {
-        Condition.STARTED: all(m.process is not None or m.foreign for m in configured),
+        Condition.STARTED: all(m.process is not None or m.foreign or m.completed for m in configured),
         Condition.SERVING: all(m.state is MemberState.SERVING for m in configured),
         Condition.COMPLETED: all(m.completed for m in configured),
     }
@@ -279,10 +280,9 @@ def unmet_dependencies(cluster: ClusterAgents, name: str) -> list[str]:
 def stop_ranks(agents: Iterable[AgentSpec]) -> dict[str, int]:
     """Return the rank in which each agent stops: an agent stops before the agents that it depends on."""
     depends_on = {agent.agent_type: [name for name, _ in agent.depends_on] for agent in agents}
-
-    def depth(name: str) -> int:
-        return 1 + max((depth(other) for other in depends_on[name] if other in depends_on), default=-1)
-
-    depths = {name: depth(name) for name in depends_on}
+    depths: dict[str, int] = {}
+    for name in TopologicalSorter(depends_on).static_order():
+        if name in depends_on:
+            depths[name] = 1 + max((depths.get(other, -1) for other in depends_on[name]), default=-1)
     deepest = max(depths.values(), default=0)
-    return {name: deepest - own for name, own in depths.items()}
+    return {name: deepest - depths[name] for name in depends_on}
