@@ -14,10 +14,11 @@ from support.waiting import wait_until
 AGENTS = """
   Web:
     executablePath: /bin/sh
-    commandLineArguments: "-c 'case $PASSWORD in *wrong) echo Error: refused $PASSWORD; exit 1;; esac; exec sleep 1000'"
+    commandLineArguments: >-
+      -c 'case $PASSWORD in *wrong) echo Error: refused $PASSWORD; sleep 0.5; exit 1;; esac; exec sleep 1000'
     envFile: web.env
     probe: exec
-    probeCommand: sh -c 'test -n "$PASSWORD"'
+    probeCommand: sh -c 'case $PASSWORD in ""|*wrong) echo no login with $PASSWORD; exit 1;; esac'
     processCount: 2
     settleSeconds: 0.5
 include: conf.d/*.yml

@@ -32,7 +32,6 @@ from quaestor_actors.core.member.state import (
     beside,
     own_name,
 )
-from quaestor_actors.core.operator.secrets import without_values
 from quaestor_actors.core.probe import ProbeKind, can_tell_apart
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec, Slot
@@ -70,6 +69,7 @@ class MemberProcesses:
         ring: EventRing,
         tag: str,
         on_exit: ExitHandler,
+        masked: Callable[[str], str],
     ) -> None:
         """Begin without any processes.
 
@@ -82,6 +82,7 @@ class MemberProcesses:
             tag: the agent's part of its members' marks, unique on this machine: the path of its state file. The file
                 `floating.term` in the same folder says which floating members this host may run.
             on_exit: called after the end of each process.
+            masked: returns a line of a member's output without secrets.
         """
         self.spec = spec
         self.control_plane: ControlPlane | None = None
@@ -96,6 +97,7 @@ class MemberProcesses:
         self._agent_tag = tag
         self._terms = TermFile(Path(tag).parent)
         self._on_exit = on_exit
+        self._masked = masked
         self._processes: dict[str, WatchedProcess] = {}
         self._new_outputs: dict[str, tuple[ProcessId, os.stat_result | None]] = {}
         """The members whose output `follow_outputs` has to follow: their processes, and the status of their logs."""
@@ -271,9 +273,7 @@ class MemberProcesses:
             if fact.normal and self.spec.job is None:
                 return replace(fact, reason=reason)
             error = "" if fact.normal else output.error(ending, now=self._outside.wall_clock())
-            # A reason goes on to events, alerts and the API, and programs quote their settings in errors.
-            error, line = (without_values(text, dict(self.spec.secrets).values()) for text in (error, output.line()))
-            return replace(fact, reason=reason, error=error, output=line)
+            return replace(fact, reason=reason, error=self._masked(error), output=self._masked(output.line()))
         finally:
             output.close()
 

@@ -17,6 +17,7 @@ from quaestor_actors.core.agent.launch import fingerprints
 from quaestor_actors.core.agent.state import Group, MembersReconfigured
 from quaestor_actors.core.hosts.floating import reconfigured
 from quaestor_actors.core.member.state import Member, own_name
+from quaestor_actors.core.operator.secrets import without_values
 from quaestor_actors.core.spec import AgentSpec
 
 
@@ -26,17 +27,24 @@ class Specifications:
     def __init__(self, plan: AgentPlan) -> None:
         """Take the first plan."""
         self._earlier: earlier_specs.EarlierSpecs = {}
+        self._secrets: set[str] = set()
+        """The values from `envFile` of all plans so far: a process may have any of them."""
         self.take(plan)
 
     def take(self, plan: AgentPlan) -> None:
         """Follow a plan from now on; its programs are looked up on this machine."""
         former = None if plan.former is None else start_needs.located(plan.former)
         self.plan = replace(plan, spec=start_needs.located(plan.spec), former=former)
+        self._secrets.update(value for spec in (plan.spec, former) if spec is not None for _, value in spec.secrets)
         self._fingerprints = fingerprints(self.plan.spec)
         self._probe_plan = self._former_probe_plan = probe_plan_of(self.plan)
         if former is not None:
             rules = plan.former_rules or plan.rules
             self._former_probe_plan = probe_plan_of(replace(self.plan, spec=former, rules=rules))
+
+    def masked(self, text: str) -> str:
+        """Return the words of a member or its health check without secrets: reasons go on to events and alerts."""
+        return without_values(text, self._secrets) if self._secrets else text
 
     def remember(self, members: Mapping[str, Member], spec: AgentSpec) -> None:
         """Remember the specification from which members were started, before another one comes."""

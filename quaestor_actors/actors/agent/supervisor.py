@@ -178,7 +178,7 @@ class AgentSupervisor(CarriedActor):
             case HealthNews():
                 # The last message of a dead prober may arrive late.
                 if self._prober is not None and message.prober == self._prober.incarnation:
-                    self._apply(*_facts_of(message))
+                    self._apply(*_facts_of(message, self._specs))
             case Stop():
                 self._stop(message)
             case _:
@@ -249,6 +249,7 @@ class AgentSupervisor(CarriedActor):
             ring=self._ring,
             tag=str(message.state_path),
             on_exit=self._ends.append,
+            masked=self._specs.masked,
         )
         self._processes.control_plane = message.plan.control_plane
         self._remains = MemberRemains(self, tag=str(message.state_path), on_gone=lambda: self._carry_out((), ()))
@@ -681,11 +682,13 @@ class AgentSupervisor(CarriedActor):
         self.end()
 
 
-def _facts_of(news: HealthNews) -> list[MemberFact]:
+def _facts_of(news: HealthNews, specs: Specifications) -> list[MemberFact]:
     health = [
         MemberFact(
             member_id=change.member_id,
-            fact=HealthReported(incarnation=change.incarnation, health=change.health, detail=change.detail),
+            fact=HealthReported(
+                incarnation=change.incarnation, health=change.health, detail=specs.masked(change.detail)
+            ),
         )
         for change in news.changes
     ]
