@@ -78,6 +78,8 @@ def agent_spec(
         user=keys.user,
         umask=keys.umask,
         rlimits=tuple(keys.rlimits.items()),
+        memory_limit_bytes=keys.memory_limit_megabytes * BYTES_PER_MEGABYTE or None,
+        cpu_limit=keys.cpu_limit or None,
         output=OutputSpec(max_bytes=keys.log_max_megabytes * BYTES_PER_MEGABYTE, files=keys.log_files),
         probe=_probe_spec(keys, environ=environ),
         startup_deadline_s=keys.startup_wait_seconds,

@@ -274,11 +274,20 @@ class AgentSpec:
     """An `envFile` that was missing when the configuration was read. No member starts without it."""
     job: JobSpec | None = None
     """When its one member runs; None: it is a service, whose members run all the time."""
+    memory_limit_bytes: int | None = None
+    """The most memory of each member with all its children; None: no limit."""
+    cpu_limit: float | None = None
+    """The most processors that each member with all its children keeps busy, e.g. 0.5; None: no limit."""
 
     @property
     def is_builtin_balancer(self) -> bool:
         """True if this agent is the balancer actor of the tree, and has no processes."""
         return self.agent_type == LOAD_BALANCER and self.executable is None
+
+    @property
+    def has_limits(self) -> bool:
+        """True if each member needs a control group of its own."""
+        return self.memory_limit_bytes is not None or self.cpu_limit is not None
 
     @property
     def members(self) -> dict[str, int]:

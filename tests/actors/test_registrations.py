@@ -55,6 +55,8 @@ OF_AGENTS: dict[str, Any] = {
     "user": "app",
     "umask": 0o27,
     "rlimits": (("nofile", 1024),),
+    "memory_limit_bytes": 10**8,
+    "cpu_limit": 0.5,
     "output": OutputSpec(files=1),
     "probe": ProbeSpec(kind=ProbeKind.NONE),
     "startup_deadline_s": 9.0,

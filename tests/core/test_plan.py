@@ -86,6 +86,8 @@ def test__diff__one_port__replaces_one_member() -> None:
         replace(WORKER, user="nobody"),
         replace(WORKER, umask=0o77),
         replace(WORKER, rlimits=(("nofile", 10),)),
+        replace(WORKER, memory_limit_bytes=10**8),
+        replace(WORKER, cpu_limit=0.5),
         replace(WORKER, host_name="127.0.0.1"),
     ],
 )

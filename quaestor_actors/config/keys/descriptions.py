@@ -149,6 +149,14 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
         ),
         "umask": "Octal, with its leading zero: `022`. Default: the launcher's.",
         "rlimits": "E.g. `{nofile: 4096, core: unlimited}`: names of getrlimit(2) in lower case, soft and hard alike.",
+        "memoryLimitMegabytes": (
+            "The most memory of each member with all its children; above it the kernel kills the member. 0: "
+            "no limit. Default: 0."
+        ),
+        "cpuLimit": (
+            "The most processors that each member with all its children keeps busy, e.g. `0.5`; at least "
+            "0.01. 0: no limit. Default: 0."
+        ),
         "processCount": "Members, named `TYPE/1`, `TYPE/2`, ... Default: 1.",
         "ports": "One for each member: `[5161, 5170]`, or a range, `5161-5164`. Default: free ones.",
         "startupWaitSeconds": (

@@ -47,6 +47,7 @@ from quaestor_actors.config.keys.value_rules import (
     Period,
     Port,
     ProcessCount,
+    Processors,
     ReceiverName,
     Restarts,
     Retries,
@@ -313,6 +314,8 @@ class AgentKeys(Keys):
     user: str | None = None
     umask: Umask | None = None
     rlimits: dict[LimitName, Limit] = Field(default_factory=dict)
+    memory_limit_megabytes: Megabytes = 0
+    cpu_limit: Processors = 0.0
     log_max_megabytes: Megabytes = 10
     log_files: FileCount = 5
 

@@ -58,6 +58,9 @@ _MAX_RESTARTS = 100_000
 _MAX_FACTOR = 1000
 _MAX_CHECKS = 1_000_000
 _MAX_MEGABYTES = 1_000_000_000
+# The kernel's least quota is 1 ms, and its period is 100 ms.
+_MIN_PROCESSORS = 0.01
+_MAX_PROCESSORS = 10_000
 _MAX_FILES = 1000
 _MAX_LIMIT = 2**63 - 1
 _MAX_UMASK = 0o777
@@ -339,6 +342,12 @@ def _signal_name(text: str) -> str:
     return name
 
 
+def _processors(value: float) -> float:
+    if 0 < value < _MIN_PROCESSORS:
+        raise _expected_error(f"a number of processors not below {_MIN_PROCESSORS}, or 0 for no limit")
+    return value
+
+
 def _umask(value: object) -> int:
     if not isinstance(value, str):
         raise _expected_error("an octal number with its leading zero")
@@ -410,6 +419,9 @@ Hours = Annotated[float, Field(ge=0, le=_MAX_HOURS, allow_inf_nan=False), _NUMBE
 Factor = Annotated[float, Field(ge=1, le=_MAX_FACTOR, allow_inf_nan=False), _NUMBER]
 Part = Annotated[float, Field(ge=0, le=1, allow_inf_nan=False), _NUMBER]
 Megabytes = Annotated[int, Field(ge=0, le=_MAX_MEGABYTES), _WHOLE_NUMBER]
+Processors = Annotated[
+    float, Field(ge=0, le=_MAX_PROCESSORS, allow_inf_nan=False), AfterValidator(_processors), _NUMBER
+]
 FileCount = Annotated[int, Field(ge=0, le=_MAX_FILES), _WHOLE_NUMBER]
 ProcessCount = Annotated[int, Field(ge=0, le=_MAX_PROCESSES), _WHOLE_NUMBER]
 FrontendCount = Annotated[int, PlainValidator(_frontend_count)]

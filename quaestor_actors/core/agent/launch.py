@@ -39,6 +39,8 @@ class LaunchSpec:
     links: tuple[tuple[str, str], ...] = field(default=(), compare=False)
     """Lead to the release, even if they lead to another one at the start."""
     secrets: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    memory_limit_bytes: int | None = None
+    cpu_limit: float | None = None
     # New fields come last, and have a default.
 
     @property

@@ -199,6 +199,8 @@ KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
         "significant": "significant",
         "exclude_from_registry": "excludeFromServiceRegistry",
         "shutdown_action": "clusterShutdownAction",
+        "memory_limit_bytes": ("memoryLimitMegabytes", _megabytes),
+        "cpu_limit": "cpuLimit",
         "release": "release",
         "secrets": ("envFile", _secrets),
         "missing_env_file": "missing envFile",
