@@ -16,6 +16,7 @@ PROTOS_READY := $(VENV)/.ready-protos
 CLIENTS_READY := $(VENV)/.ready-clients
 NODE_READY := $(VENV)/.ready-node
 
+KERNEL := $(VENV)/kernel
 NODE_BIN := $(VENV)/node/node_modules/.bin
 PAGE := quaestor_actors/cli/page
 
@@ -31,7 +32,7 @@ PROCESSES := $(shell expr 2 '*' $$(nproc))
 PYTEST := pytest -n $(PROCESSES) --dist loadfile --no-loadscope-reorder --max-worker-restart 0
 
 .PHONY: help run test clients test-long test-latest test-newest test-lowest versions check lint bench balance xds api page \
-  registry leaders hosts machines changes outages histories nightly mutants coverage soak screenshots protos clean
+  registry leaders hosts machines changes outages histories limits nightly mutants coverage soak screenshots protos clean
 .DEFAULT_GOAL := help
 
 help:  ## Show this list
@@ -109,6 +110,9 @@ outages: $(TEST_READY)  ## Let etcd go away in every way, ten times each (about 
 histories: $(TEST_READY)  ## Use a shared state on three hosts that fail, as root, and judge each answer (an hour)
 	QUAESTOR_HISTORY_ROUNDS=30 $(BIN)/python -m pytest -q tests/peers/test_histories.py
 
+limits: $(TEST_READY) $(KERNEL)  ## Try limits of memory and processors in virtual machines; needs qemu (about 15 minutes)
+	PYTHONPATH=tests $(BIN)/python -m support.small_machine $(KERNEL) tests/limits
+
 nightly: $(TEST_READY)  ## Run the models and fuzzers at random, with twenty times as many examples (hours)
 	QUAESTOR_PROFILE=nightly $(BIN)/python -m $(PYTEST) --timeout 14400 \
 	  tests/core tests/actors tests/config tests/fuzz tests/system tests/failure
@@ -154,6 +158,12 @@ $(NODE_READY): requirements/package.json | $(RUN_READY)
 	cp requirements/package.json $(VENV)/node
 	npm install --prefix $(VENV)/node --silent --no-audit --no-fund --no-package-lock
 	touch $@
+
+# Debian's kernel, unpacked and not installed. Elsewhere, name a folder with boot/ and lib/modules/: make limits KERNEL=/
+$(KERNEL): | $(RUN_READY)
+	mkdir -p $@.new
+	cd $@.new && apt-get download $$(apt-cache depends linux-image-amd64 | awk '/Depends/ { print $$2; exit }')
+	dpkg --extract $@.new/*.deb $@.new && rm $@.new/*.deb && mv $@.new $@
 
 CLIENTS := $(VENV)/clients
 

@@ -22,6 +22,9 @@ signal.signal(signal.SIGHUP, signal.SIG_DFL)
 # Tests must not talk to the peers daemon of the user that runs them. Those that need one have a folder of their own.
 os.environ["QUAESTOR_PEERS_DIR"] = f"{tempfile.gettempdir()}/no-peers-{os.getpid()}"
 
+collect_ignore = ["limits"]
+"""These change the control groups and services of their machine, so they run only if they are named: `make limits`."""
+
 LONG = ("cluster", "failure", "xds", "cli", "client")
 """Folders of the files that take longest: the first ones to begin, so that no process is left with one at the end."""
 

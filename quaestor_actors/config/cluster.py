@@ -25,6 +25,7 @@ from quaestor_actors.config.checks.process import (
     check_limits,
     check_user,
     check_working_directory,
+    places_of_limits,
     warn_of_windows_paths,
 )
 from quaestor_actors.config.checks.registered_host import registered_host, warn_of_loopback
@@ -425,6 +426,7 @@ def _spec(
         host_name=registered_host(agent, _own_etcd_host(etcd, context.hosts)),
         secrets=secrets.variables,
         missing_env_file=secrets.missing_file,
+        limit_places=places_of_limits(agent, report),
     )
     spec = with_release(spec, folder, context.links)
     if etcd is not None and agent is etcd.agent:

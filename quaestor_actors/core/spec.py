@@ -278,6 +278,8 @@ class AgentSpec:
     """The most memory of each member with all its children; None: no limit."""
     cpu_limit: float | None = None
     """The most processors that each member with all its children keeps busy, e.g. 0.5; None: no limit."""
+    limit_places: tuple[tuple[str, str], ...] = field(default=(), compare=False)
+    """The keys of these two limits, each with its place in the file. Only a launcher knows whether it may set them."""
 
     @property
     def is_builtin_balancer(self) -> bool:

@@ -319,3 +319,14 @@ def test__folder_that_others_can_change__gives_a_warning(quaestor: Cluster) -> N
     assert answer.returncode == 0
     assert "can be changed by others" in answer.stderr
     assert "can be changed" not in install(quaestor, "--user", "--output", "-").stderr
+
+
+def test__agent_with_a_limit__gets_delegation_in_the_place_of_protected_groups() -> None:
+    plain = AgentSpec(agent_type="Worker", executable="/bin/worker")
+    without, limited = (
+        settings(unit_text(replace(BASE, spec=ClusterSpec(name="test", agents=(agent,)))))
+        for agent in (plain, replace(plain, cpu_limit=0.5))
+    )
+    assert without.keys() - limited.keys() == {"ProtectControlGroups"}
+    assert limited.keys() - without.keys() == {"Delegate", "ExecStopPost"}
+    assert limited["Delegate"] == "cpu memory"

@@ -296,6 +296,20 @@ def test__limits__unlimited__has_its_own_value(tmp_path: Path, monkeypatch: pyte
             "5:21: agents[0].rlimits.core: expected a whole number not below 0, or unlimited, found the number -1",
         ),
         ("rlimits: {core: 1, CORE: 2}", "5:24: agents[0].rlimits.CORE: duplicate name; it is already in line 5"),
+        (
+            "cpuLimit: 0.001",
+            (
+                "5:15: agents[0].cpuLimit: "
+                "expected a number of processors not below 0.01, or 0 for no limit, found the number 0.001"
+            ),
+        ),
+        (
+            "memoryLimitMegabytes: 1G",
+            (
+                "5:27: agents[0].memoryLimitMegabytes: expected a whole number, found text '1G' "
+                "(write only the number, with a decimal point; the key names the unit)"
+            ),
+        ),
         ("logFiles: -1", "5:15: agents[0].logFiles: expected a number not below 0, found -1"),
         ("assumeHealthy: true", "5:5: agents[0].assumeHealthy: unknown key"),
     ],

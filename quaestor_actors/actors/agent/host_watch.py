@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from quaestor_actors.actors.carrier import CarriedActor, Carrier
+from quaestor_actors.adapters.members.member_groups import MemberGroups
 from quaestor_actors.adapters.members.memory_kills import MemoryKills
 from quaestor_actors.adapters.output.file_watch import FileWatch
 
@@ -54,10 +55,15 @@ class HostWatch:
         self._quiet: dict[int, _QuietFile] = {}
         """By the number of the file's watch."""
         self._folders: dict[tuple[Path, bool], _Folder] = {}
+        self._groups: dict[Path, MemberGroups] = {}
         self._looks = 0
         if self._files.fd is not None:
             carrier.watch(self._files.fd, self._report_changed_files)
         self._look_later()
+
+    def member_groups(self, agents_directory: Path) -> MemberGroups:
+        """Return the control groups of a cluster's members. From now on, each look removes the empty ones."""
+        return self._groups.setdefault(agents_directory, MemberGroups(agents_directory))
 
     def await_change(self, actor: CarriedActor, path: Path, state: FileState, on_change: Callable[[], None]) -> bool:
         """Have a supervisor notice the next change of a file; return whether that is possible.
@@ -96,6 +102,8 @@ class HostWatch:
 
     def _look(self) -> None:
         self.memory_kills.look()
+        for groups in self._groups.values():
+            groups.remove_empty()
         for key, folder in self._folders.items():
             before, folder.state = folder.state, _state_of_folder(*key)
             if not folder.state or folder.state != before:

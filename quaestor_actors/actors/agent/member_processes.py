@@ -20,6 +20,7 @@ from quaestor_actors.adapters.members.processes import Ending, WatchedProcess
 from quaestor_actors.adapters.records.term_file import TermFile
 from quaestor_actors.core.agent.adoption import FoundProcess
 from quaestor_actors.core.agent.launch import LaunchSpec, are_started_alike, launch_spec
+from quaestor_actors.core.member.limits import Limits
 from quaestor_actors.core.member.state import (
     Fact,
     Member,
@@ -94,6 +95,7 @@ class MemberProcesses:
         self._environment = environment
         self._outputs = MemberOutputs(owner, log_directory, ring=ring)
         self._memory_kills = owner.shared(HostWatch).memory_kills
+        self._groups = owner.shared(HostWatch).member_groups(Path(tag).parent)
         self._agent_tag = tag
         self._terms = TermFile(Path(tag).parent)
         self._on_exit = on_exit
@@ -125,10 +127,12 @@ class MemberProcesses:
             if not self._can_share(name, launch, spec, port):
                 reason = f"port {port} is in use, and cannot be shared"
                 return SpawnFailed(incarnation=effect.incarnation, reason=reason)
+        mark = f"{self._agent_tag} {name} {effect.incarnation} {port}"
+        group = self._group_for(name, launch, mark) if spec.has_limits else None
         try:
             watched = self._outside.processes.spawn(
-                launch,
-                member=f"{self._agent_tag} {name} {effect.incarnation} {port}",
+                launch if group is None else replace(launch, control_group=str(group)),
+                member=mark,
                 port=port,
                 environment=self._environment_of(name, launch),
                 log_path=self._outputs.begin(effect.member_id),
@@ -136,7 +140,16 @@ class MemberProcesses:
         except SpawnError as error:
             return SpawnFailed(incarnation=effect.incarnation, reason=str(error))
         self._watch(effect.member_id, effect.incarnation, watched)
+        self._groups.follow(watched.process.pid, group)
         return Spawned(incarnation=effect.incarnation, process=watched.process, port=port)
+
+    def _group_for(self, member: str, launch: LaunchSpec, mark: str) -> Path | None:
+        """Return a new control group with a member's limits; None: it has to run without them."""
+        try:
+            return self._groups.make(Limits.of(launch.memory_limit_bytes, launch.cpu_limit), member=member, mark=mark)
+        except OSError as error:
+            self._owner.log.warning("%s runs without its limits: %s: %s", member, error.strerror, error.filename)
+            return None
 
     def _environment_of(self, member: str, launch: LaunchSpec) -> Mapping[str, str]:
         """Return the variables that a member inherits, with the bootstrap of xDS unless there is one already."""
@@ -188,6 +201,7 @@ class MemberProcesses:
         ):
             # It is this member, left by a cluster whose state file is lost.
             self._watch(effect.member_id, effect.incarnation, found)
+            self._groups.follow(found.process.pid, self._groups.find(found.process.pid))
             return Spawned(incarnation=effect.incarnation, process=found.process, port=port)
         if found is not None:
             self._watch(effect.member_id, effect.incarnation, found, is_foreign=True)
@@ -203,6 +217,7 @@ class MemberProcesses:
         watched = self._outside.processes.watch(member.process) if member.process else None
         if watched is not None:
             self._watch(member.member_id, member.incarnation, watched, is_foreign=member.foreign)
+            self._groups.follow(watched.process.pid, self._groups.find(watched.process.pid))
         return watched is not None
 
     def find_all(self) -> list[FoundProcess]:
@@ -262,6 +277,11 @@ class MemberProcesses:
         output = self._outputs.take_last(member_id)
 
         def explain() -> ProcessExited:
+            by_limit = self._groups.ended(watched.process.pid)
+            if by_limit is not None and not ending.normal:
+                # The common counter has this kill, too, and must not explain the end of another member with it.
+                self._memory_kills.look()
+                return self._explained(fact, replace(ending, reason=by_limit), output)
             known = ending if was_killed else self._memory_kills.explained(ending, watched.process.pid)
             return self._explained(fact, known, output)
 
@@ -317,6 +337,7 @@ class MemberProcesses:
         if watched := self._processes.pop(member_id, None):
             self._owner.unwatch(watched.pidfd)
             self._outputs.let_go(member_id)
+            self._groups.let_go(watched.process.pid)
             self._outside.processes.forget(watched)
 
     def let_go_of_all(self) -> None:

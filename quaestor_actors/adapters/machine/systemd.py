@@ -11,6 +11,7 @@ import os
 import socket
 import time
 from collections.abc import Callable, Mapping
+from pathlib import Path
 
 VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
 """systemd sets these for the launcher only. Members must not inherit them, or they could send messages in its name."""
@@ -35,6 +36,23 @@ UNREACHABLE = frozenset(
 """After these errors only the message is lost. Any other error is a bug of this module."""
 
 _log = logging.getLogger(__name__)
+
+
+def environment_of(pid: int) -> dict[str, str]:
+    """Return the variables with which a process was started.
+
+    Raises:
+        OSError: the process has ended, or belongs to another user.
+    """
+    variables = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
+    return dict(each.decode(errors="replace").partition("=")[::2] for each in variables)
+
+
+def has_started(pid: int, environ: Mapping[str, str]) -> bool:
+    """Return whether systemd has started a process itself. Everything that a service starts inherits its variables."""
+    # systemd 248 and newer name the process itself; see systemd.exec(5).
+    main = environ.get("SYSTEMD_EXEC_PID")
+    return "NOTIFY_SOCKET" in environ if main is None else main == str(pid)
 
 
 class Notifier:

@@ -1,6 +1,6 @@
 """Starts a member's process with everything that its `LaunchSpec` asks for, or explains why it does not start.
 
-Most members are started by posix_spawn(3), in a third of a millisecond. A folder, a umask, a user or resource limits of
+Most members are started by posix_spawn(3), in a third of a millisecond. A folder, a umask, a user or limits of
 their own need a real fork, which takes some milliseconds.
 """
 
@@ -22,7 +22,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.file_limit import limit_of_the_user
-from quaestor_actors.adapters.members import etcd_start
+from quaestor_actors.adapters.members import etcd_start, member_groups
 from quaestor_actors.adapters.members.marks import MEMBER_VARIABLE, branded_children
 from quaestor_actors.adapters.output.output_file import open_output
 from quaestor_actors.core.agent.launch import LaunchSpec
@@ -248,7 +248,11 @@ def _open_log(path: Path) -> int:
 
 def _is_plain(spec: LaunchSpec, account: Account | None) -> bool:
     changes_user = account is not None and not account.is_own
-    return not changes_user and spec.working_directory is None and spec.umask is None and not spec.rlimits
+    return not changes_user and spec.working_directory is None and spec.umask is None and not _has_limits(spec)
+
+
+def _has_limits(spec: LaunchSpec) -> bool:
+    return bool(spec.rlimits) or spec.control_group is not None
 
 
 def _start_plain(command: list[str], environment: Mapping[str, str], log: int) -> int:
@@ -325,17 +329,19 @@ def _start_prepared(
 
 
 def _preparation(spec: LaunchSpec, account: Account | None) -> Callable[[], None] | None:
-    """Return the function that the new process runs before it becomes the program; None without resource limits.
+    """Return the function that the new process runs before it becomes the program; None without any limits.
 
     Only a Python function can set limits there. Set on the running program, they would come after it has read them.
     Set on the supervisor, they would bind the supervisor, hard limits for good. The function also changes the user,
-    because only root may raise a hard limit.
+    because only root may raise a hard limit, and only the cluster's user may enter the control group.
     """
-    if not spec.rlimits:
+    if not _has_limits(spec):
         return None
     limits = tuple((_limit_number(name), value) for name, value in spec.rlimits)
 
     def prepare() -> None:
+        if spec.control_group is not None:
+            member_groups.join(Path(spec.control_group))
         for number, value in limits:
             resource.setrlimit(number, (value, value))
         if account is not None and not account.is_own:

@@ -15,6 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.adapters.members.processes import UNKNOWN_END, Ending
+from quaestor_actors.core.member.limits import LAUNCHER_GROUP
 
 _SIGKILL = "killed by SIGKILL"
 _CHILD_KILLED = f"exited with code {128 + 9}"
@@ -79,7 +80,8 @@ def _nearest_counter() -> Path:
     """Return the file that counts the kills in the control group of this process, or else on the whole machine."""
     groups = Path("/proc/self/cgroup").read_text().splitlines()
     own = next((line.removeprefix("0::/") for line in groups if line.startswith("0::/")), "")
-    events = _GROUPS / own / "memory.events"
+    # Members with limits are beside the launcher's group, and the parent counts for all of them.
+    events = _GROUPS / own.removesuffix(LAUNCHER_GROUP) / "memory.events"
     return events if events.exists() else _MACHINE
 
 

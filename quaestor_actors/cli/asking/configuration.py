@@ -13,7 +13,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from multiprocessing.connection import Connection
 from pathlib import Path
 
@@ -158,10 +158,23 @@ def as_launched(
         # The launcher may have ended meanwhile, or belong to another user.
         with contextlib.suppress(OSError):
             take_environment_of(launched.launcher)
-            return read(launched.folder)
+            return _with_limit_warnings(read(launched.folder), launched.launcher)
     if isinstance(here, ConfigError):
         raise here
-    return here
+    return _with_limit_warnings(here, None if launched is None else launched.launcher)
+
+
+def _with_limit_warnings(reading: Reading, launcher: int | None) -> Reading:
+    """Add the limits that a launcher may not set; None: one that is started in the place of this command."""
+    if not any(agent.has_limits for agent in reading.spec.agents):
+        return reading
+    from quaestor_actors.adapters.members.limit_rights import hindered_limits, rights_of
+    from quaestor_actors.adapters.records.runtime_directory import base_directory
+
+    # The command is the parent of this process.
+    rights = rights_of(launcher or os.getppid(), base_directory(os.environ) / reading.spec.name / "agents")
+    warnings = map(str, hindered_limits(reading.spec, rights, is_running=launcher is not None))
+    return replace(reading, remarks=(*reading.remarks, *warnings))
 
 
 def _has_configuration(folder: Path) -> bool:

@@ -12,17 +12,19 @@ import stat
 import sys
 import sysconfig
 import tempfile
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 import click
 
-from quaestor_actors.adapters.records.runtime_directory import home_of, make_folders
+from quaestor_actors.adapters.members.limit_rights import rights_of
+from quaestor_actors.adapters.records.runtime_directory import base_directory, home_of, make_folders
 from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.options import config_option
 from quaestor_actors.config import CLUSTER_FILE, find_leading_file, load_balancer, load_cluster
 from quaestor_actors.config.loaded import LoadedCluster
+from quaestor_actors.core.operator.limit_rights import DELEGATE, obstacle_of_machine, unenforced, wanted_limits
 from quaestor_actors.core.operator.readiness import TREE_START_S, ended_within_s, ready_within_s, stopped_within_s
 from quaestor_actors.core.spec import ClusterSpec, ShutdownAction
 from quaestor_actors.errors import ConflictError, OperationError
@@ -38,6 +40,11 @@ WATCHDOG_S = 30
 RESTART_PAUSE_S = 2
 DESCRIPTORS = "65536:524288"
 """Soft and hard limit; the hard one is systemd's own default."""
+RELEASE_GROUP = (
+    'own=$$(sed -n s/^0:://p /proc/self/cgroup); echo -cpu -memory > "/sys/fs/cgroup$${own%%/.control}'
+    '/cgroup.subtree_control"'
+)
+"""Does for a launcher that was killed what it does at its end. systemd runs it in `.control` below the service."""
 UNIT_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.-]{0,199}")
 """The names that systemd.unit(5) allows, without templates and escapes."""
 Lines = list[str]
@@ -68,7 +75,7 @@ class Service:
 def unit_text(service: Service) -> str:
     """Return the unit file; a comment above each line says why it is there."""
     install = ["[Install]", f"WantedBy={'default' if service.per_user else 'multi-user'}.target"]
-    sections = (_unit(service), [*_running(service), *_keeping(service), *_limits(service)], install)
+    sections = (_unit(service), [*_running(service), *_keeping(service), *_limits(service), *_groups(service)], install)
     return "\n".join("\n".join(lines) + "\n" for lines in sections)
 
 
@@ -175,8 +182,20 @@ def _limits(service: Service) -> Lines:
         lines += ["NoNewPrivileges=yes"]
     lines += ["LockPersonality=yes"]
     if not service.per_user:
-        lines += ["ProtectKernelModules=yes", "ProtectKernelLogs=yes", "ProtectControlGroups=yes"]
+        lines += ["ProtectKernelModules=yes", "ProtectKernelLogs=yes"]
     return lines
+
+
+def _groups(service: Service) -> Lines:
+    if not any(wanted_limits(service.spec)):
+        return [] if service.per_user else ["ProtectControlGroups=yes"]
+    return [
+        "# Members with memoryLimitMegabytes or cpuLimit get control groups below that of the service.",
+        DELEGATE,
+        "# The kernel lets systemd start the next launcher only in a group that gives no controllers to its children.",
+        "# So members that run on have no limits until the next launcher, which sets them again.",
+        f"ExecStopPost=-/bin/sh -c '{RELEASE_GROUP}'",
+    ]
 
 
 def _literal(text: str) -> str:
@@ -286,6 +305,15 @@ def _exposed(service: Service) -> str | None:
                 user = service.run_as or "root"
                 return f"{place} can be changed by others, who can thereby run any program as {user}"
     return None
+
+
+def _impossible_limits(spec: ClusterSpec) -> Iterator[str]:
+    """Yield warnings about the limits that no unit can make possible on this machine."""
+    if wanted := list(wanted_limits(spec)):
+        rights = rights_of(os.getpid(), base_directory(os.environ) / spec.name / "agents")
+        for agent, controller in wanted:
+            if (found := obstacle_of_machine(rights, controller)) is not None:
+                yield str(unenforced(agent, controller, found, if_started_here=False))
 
 
 def _default_path(name: str, *, per_user: bool) -> Path:
@@ -409,7 +437,7 @@ def install_service(
         run_as=run_as,
     )
     _check_users(service)
-    for remark in (*loaded.warnings, _exposed(service)):
+    for remark in (*loaded.warnings, *_impossible_limits(loaded.spec), _exposed(service)):
         if remark:
             click.echo(remark, err=True)
     _write_or_print(service, output, force=force)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import psutil
 
-from quaestor_actors.adapters.members import processes
+from quaestor_actors.adapters.members import limit_rights, processes
 from quaestor_actors.adapters.records import alert_file, runtime_directory
 from quaestor_actors.cli.findings.etcd import of_endpoints
 from quaestor_actors.core.environment import COOKIE_VARIABLE
@@ -38,6 +38,7 @@ def of_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
     yield from _of_secrets(spec)
     yield from _of_certificates(spec)
     yield from _of_receivers(spec, directory)
+    yield from _of_limits(spec, directory)
     is_running = runtime_directory.is_running(directory)
     runs_etcd = any(agent.agent_type == KEY_VALUE_STORE and agent.executable for agent in spec.agents)
     for store in spec.stores:
@@ -53,6 +54,17 @@ def of_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
         where = f"launcher pid {launcher}"
     if most != resource.RLIM_INFINITY and (found := of_descriptors(most, members=members, where=where)) is not None:
         yield found
+
+
+def _of_limits(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+    """Yield the limits of memory and processors that members do not have, or would not have."""
+    if not any(agent.has_limits for agent in spec.agents):
+        return
+    launcher, agents = runtime_directory.launcher_of(directory), directory / "agents"
+    rights = limit_rights.rights_of(launcher or os.getpid(), agents)
+    hindered = limit_rights.hindered_limits(spec, rights, is_running=launcher is not None)
+    for each in (*hindered, *limit_rights.missing_limits(spec, rights, agents)):
+        yield Finding(check="limits", severity=Severity.WARNING, what=each.what, where=each.where, remedy=each.remedy)
 
 
 def _of_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:

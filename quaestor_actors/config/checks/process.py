@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.windows import name_on_linux, paths_in
 from quaestor_actors.config.yaml.values import shown
+from quaestor_actors.core.member.limits import Controller
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, UNLIMITED
 from quaestor_actors.files.etcd_program import find_etcd
 from quaestor_actors.files.folder_names import current_folder, followed
@@ -236,3 +237,9 @@ def check_limits(agent: AgentSection, report: Report) -> None:
         if highest != resource.RLIM_INFINITY and (value == UNLIMITED or value > highest):
             message = f"only root can exceed {highest} on this machine; lower the value, or run the cluster as root"
             report.fault(section.entries["rlimits"].part(name).value, message)
+
+
+def places_of_limits(agent: AgentSection, report: Report) -> tuple[tuple[str, str], ...]:
+    """Return the keys that need a control group, each with its place. Whether there is one depends on the launcher."""
+    keys = (each.key for each in Controller if each.key in agent.section.entries)
+    return tuple((key, report.where(agent.section.place_of(key))) for key in keys)

@@ -150,8 +150,8 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
         "umask": "Octal, with its leading zero: `022`. Default: the launcher's.",
         "rlimits": "E.g. `{nofile: 4096, core: unlimited}`: names of getrlimit(2) in lower case, soft and hard alike.",
         "memoryLimitMegabytes": (
-            "The most memory of each member with all its children; above it the kernel kills the member. 0: "
-            "no limit. Default: 0."
+            "The most memory of each member with all its children; above it the kernel kills the member, see "
+            "limits. 0: no limit. Default: 0."
         ),
         "cpuLimit": (
             "The most processors that each member with all its children keeps busy, e.g. `0.5`; at least "

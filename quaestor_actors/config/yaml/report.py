@@ -124,9 +124,12 @@ class Report:
 
     def warn(self, place: Place, message: str) -> None:
         """Add a warning about something that is valid, but probably not intended."""
+        self.warnings.append((place.file or self.file, place.line, place.column, f"{self.where(place)}: {message}"))
+
+    def where(self, place: Place) -> str:
+        """Return a place as the beginning of a message."""
         file = place.file or self.file
-        where = f"{file}:{place.line}:{place.column}: {place.path}" if place.line else file
-        self.warnings.append((file, place.line, place.column, f"{where}: {message}"))
+        return f"{file}:{place.line}:{place.column}: {place.path}" if place.line else file
 
     def warning_lines(self) -> tuple[str, ...]:
         """Return the warnings in file order, without duplicates."""

@@ -41,6 +41,8 @@ class LaunchSpec:
     secrets: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     memory_limit_bytes: int | None = None
     cpu_limit: float | None = None
+    control_group: str | None = field(default=None, compare=False)
+    """The folder of the group that enforces these two limits; each start makes another one. None: there is none."""
     # New fields come last, and have a default.
 
     @property
@@ -60,7 +62,7 @@ class LaunchSpec:
 
 
 _DIGESTED_WITHOUT_NAME: Final = frozenset({"release", "token"})
-_OF_EACH_MEMBER: Final = frozenset({"port", "token"})
+_OF_EACH_MEMBER: Final = frozenset({"port", "token", "control_group"})
 _OF_THE_AGENT: Final = frozenset(each.name for each in fields(LaunchSpec)) - _OF_EACH_MEMBER
 
 OF_JOB: Final = "job "

@@ -71,6 +71,10 @@ _REMEDIES = (
         "make room on that disk; {agent} then recovers by itself",
     ),
     (
+        r"reached its memoryLimitMegabytes",
+        "raise `memoryLimitMegabytes` of {agent}, or have it use less; its children and its files in memory count, too",
+    ),
+    (
         r"killed for memory|out of memory|OutOfMemory|MemoryError|Cannot allocate memory|bad_alloc",
         "give {agent} more memory (machine, control group or `rlimits`), or have it use less",
     ),

@@ -65,6 +65,7 @@ from quaestor_actors.system.guardian.command_door import CommandDoor
 from quaestor_actors.system.guardian.configuration_source import Source, SourceWatch
 from quaestor_actors.system.guardian.leftover_members import end_members, members_in, unconfigured_members
 from quaestor_actors.system.guardian.listening_ports import check_ports
+from quaestor_actors.system.guardian.member_limits import MemberLimits
 from quaestor_actors.system.guardian.root_watch import AdminWatch, RootWatch, first_trouble
 from quaestor_actors.system.guardian.runtime_files import RuntimeFiles
 from quaestor_actors.system.guardian.service_manager import ServiceManager
@@ -164,6 +165,7 @@ class Guardian:
         """A signal has asked for the stop; the next one hurries it."""
         self._incarnation = 0
         self._admin_record = AdminRecord(self._directory)
+        self._limits = MemberLimits(self._agents_directory, self._say)
         self._door = door or CommandDoor()
 
     def run(self) -> int:
@@ -254,6 +256,7 @@ class Guardian:
         self._files.remove(scale_notes.NAME)
         ending = replace(self._spec, agents=(*self._spec.agents, *self._former))
         left = end_members(ending, self._agents_directory, say=self._say)
+        self._limits.end()
         survivors = members_in(self._agents_directory)
         if not survivors:
             self._files.remove(stop_notes.NAME)
@@ -397,6 +400,7 @@ class Guardian:
     def _use_spec(self, spec: ClusterSpec) -> None:
         """Use this specification from now on, and leave notes about it to a successor and to commands."""
         self._spec = spec
+        self._limits.prepare(spec)
         scale_notes.keep(spec, self._files)
         self._files.add(store_file.NAME, store_file.text_of(spec, self._environ))
         agents = (*self._former, *spec.agents)

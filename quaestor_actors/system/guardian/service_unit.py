@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
+from quaestor_actors.adapters.machine import systemd
+from quaestor_actors.core.member.limits import LAUNCHER_GROUP
+
 
 def start_command(launcher: int) -> str | None:
     """Return the command that starts a launcher's service again; None: it runs as no service, or has ended."""
     try:
         groups = Path(f"/proc/{launcher}/cgroup").read_text(encoding="utf-8", errors="replace")
-        variables = Path(f"/proc/{launcher}/environ").read_bytes().split(b"\0")
+        environ = systemd.environment_of(launcher)
     except OSError:
         return None
-    environ = dict(each.decode(errors="replace").partition("=")[::2] for each in variables)
     return command_for(groups, environ, launcher)
 
 
@@ -25,11 +27,11 @@ def command_for(groups: str, environ: Mapping[str, str], launcher: int) -> str |
         environ: its environment. Everything that a service starts inherits it.
         launcher: its pid.
     """
-    # systemd 248 and newer name the process itself; see systemd.exec(5).
-    main = environ.get("SYSTEMD_EXEC_PID")
-    if main != str(launcher) and (main is not None or "NOTIFY_SOCKET" not in environ):
+    if not systemd.has_started(launcher, environ):
         return None
-    paths = (line.split(":", 2)[2] for line in groups.splitlines() if line.count(":") > 1)
+    paths = (
+        line.split(":", 2)[2].removesuffix(f"/{LAUNCHER_GROUP}") for line in groups.splitlines() if line.count(":") > 1
+    )
     found = next((path for path in paths if path.endswith(".service")), None)
     if found is None:
         return None
