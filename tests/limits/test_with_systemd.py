@@ -13,7 +13,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from support.cluster import QUAESTOR
 from support.limited_site import (
     HAS_SYSTEMD,
     PATIENCE_S,
@@ -64,21 +63,9 @@ class Service:
 
     def install(self) -> None:
         site = self._site
-        command = (
-            QUAESTOR,
-            "install-service",
-            "-c",
-            site.folder,
-            "--name",
-            site.name,
-            "--force",
-            "--output",
-            self.file,
-        )
-        if self._per_user:
-            site.run(*command, "--user")
-        else:
-            run(*command, "--run-as", site.user)
+        options = ("--user",) if self._per_user else ("--run-as", site.user)
+        target = ("--name", site.name, "--force", "--output", self.file)
+        assert "written" in site.quaestor("install-service", *target, *options, as_root=not self._per_user)
         # An emulated processor needs more time, and the cluster's files must not stay on the machine.
         variables = " ".join(f"{name}={value}" for name, value in site.variables.items())
         more = f"Environment={variables}\nTimeoutStartSec={PATIENCE_S}\nRuntimeDirectory=\nLogsDirectory=\n"
@@ -128,20 +115,18 @@ def test__service_of_root__enforces_limits_through_changes_restarts_and_a_crash(
             assert free == own.with_name("quaestor-launcher")
             assert start_command(service.launcher) == f"systemctl start {site.name}"
             # This process is in another group than the service.
-            assert "without this limit" not in site.quaestor("check")
+            assert site.quaestor("check").splitlines() == [f"{site.folder}/quaestor.cluster.config.yml: ok"]
 
             share = processor_share(busy)
             sys.stdout.write(f"\na busy loop with cpuLimit 0.25 has got {share:.3f} processors\n")
             assert share == pytest.approx(0.25, abs=0.04)
             site.see_kill("Hog", 1)
-            assert "raise `memoryLimitMegabytes` of Hog" in " ".join(
-                site.run(QUAESTOR, "explain", "Hog/1", check=False).split()
-            )
+            assert "raise `memoryLimitMegabytes` of Hog" in " ".join(site.quaestor("explain", "Hog/1").split())
             site.see_kill("Job", 1)
             assert is_alive(neighbour)
 
             site.configure(Hog=f"{HOG}, user: {USER}", **(others | {"Busy": "cpuLimit: 0.1, maxSurge: 1"}))
-            assert "cpuLimit: 0.25 -> 0.1" in site.run(QUAESTOR, "plan", check=False)
+            assert "cpuLimit: 0.25 -> 0.1" in site.quaestor("plan")
             site.quaestor("apply", "--yes")
             _, (_, successor) = site.starts("Busy", 2)
             wait_until(lambda: not busy.exists(), PATIENCE_S, "the removal of the former group")

@@ -73,7 +73,7 @@ def test__container__is_warned_of_each_obstacle__and_the_remedies_work() -> None
         checked = shell(inside(check))
         assert "processes that are not the cluster's (sh, pid" in checked
         launching = shlex.join([*site.as_user, *site.launching])
-        site.launch("sh", "-ec", inside(f"{command_in(checked, 'mkdir')} || true; exec {launching}"))
+        site.launch("sh", "-ec", inside(f"{command_in(checked, 'mkdir')}; exec {launching}"))
         site.starts("Hog", 1)
         site.grow("Hog")
         site.starts("Hog", 2)

@@ -2,23 +2,27 @@
 
 from __future__ import annotations
 
+import importlib
 import json
 import os
 import pwd
 import re
 import signal
 import subprocess
+import sys
 import time
+import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, TemporaryFile
 from uuid import uuid4
 
 import psutil
 import pytest
 from support.cluster import QUAESTOR
+from support.command_line import quaestor
 from support.waiting import wait_until
 
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
@@ -28,6 +32,10 @@ HAS_SYSTEMD = Path("/run/systemd/system").is_dir()
 USER = "nobody"
 PATIENCE_S = 240.0
 """An emulated processor is twenty times as slow."""
+PRELOADED = (
+    *("config", "cli.findings.clusters", "cli.findings.configuration"),
+    *(f"cli.commands.{verb}" for verb in ("apply", "check", "doctor", "install_service", "status")),
+)
 KILLED = "killed for memory at 30 MB: it has reached its memoryLimitMegabytes"
 
 MEMBER = """\
@@ -88,21 +96,42 @@ class Site:
         )
         (self.folder / "new").rename(self.folder / "quaestor.cluster.config.yml")
 
-    def run(self, *command: object, check: bool = True) -> str:
+    def run(self, *command: object) -> str:
         """Run a command as the cluster's user, and return all its output."""
         words = [*self.as_user, *map(str, command)]
         done = subprocess.run(
             words, cwd=self.folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
         )
-        assert done.returncode == 0 or not check, done.stdout
+        assert done.returncode == 0, done.stdout
         return done.stdout
 
-    def quaestor(self, *arguments: object) -> str:
-        return self.run(QUAESTOR, *arguments)
+    def quaestor(self, *arguments: object, as_root: bool = False) -> str:
+        """Run a command as the cluster's user, and return all its output.
+
+        It runs in a fork of this process: an emulated processor needs ten seconds for the imports of a new one.
+        """
+        entry = pwd.getpwnam("root" if as_root else self.user)
+        with TemporaryFile("w+") as output:
+            if (pid := os.fork()) == 0:
+                try:
+                    os.chdir(self.folder)
+                    os.setgid(entry.pw_gid)
+                    os.setuid(entry.pw_uid)
+                    answer = quaestor(*map(str, arguments), environment={**os.environ, **self.variables})
+                    output.write(answer.out + answer.err)
+                finally:
+                    output.write(traceback.format_exc() if sys.exception() else "")
+                    output.flush()
+                    os._exit(0)
+            os.waitpid(pid, 0)
+            output.seek(0)
+            text = output.read()
+        sys.stdout.write(f"\n$ quaestor {' '.join(map(str, arguments))}\n{'' if 'json' in arguments else text}")
+        return text
 
     def limit_findings(self) -> list[dict[str, str]]:
         """Return what `doctor` finds about limits."""
-        output = self.run(QUAESTOR, "doctor", "-o", "json", check=False)
+        output = self.quaestor("doctor", "-o", "json")
         document, _ = json.JSONDecoder().raw_decode(output[output.index("{") :])
         return [each for each in document["findings"] if each["check"] == "limits"]
 
@@ -166,6 +195,8 @@ def command_in(message: str, word: str) -> str:
 @contextmanager
 def site_of(user: str) -> Iterator[Site]:
     """Make the folder of a cluster; at the end, stop its launchers and members."""
+    for module in PRELOADED:
+        importlib.import_module(f"quaestor_actors.{module}")
     with TemporaryDirectory() as name:
         folder = Path(name)
         (folder / "member").write_text(MEMBER)

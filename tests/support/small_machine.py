@@ -20,8 +20,8 @@ from pathlib import Path
 PROGRAMS = ("qemu-system-x86_64", "busybox", "depmod", "modprobe")
 MODULES = ("virtio_pci", "9pnet_virtio", "9p", "overlay", "zram")
 INITS = ("systemd", "plain")
-OPTIONS = "console=ttyS0 quiet panic=-1 systemd.unified_cgroup_hierarchy=1 cgroup_no_v1=all"
-"""The last two are the remedy for a machine with cgroup v1."""
+OPTIONS = "console=ttyS0 quiet panic=-1 norandmaps systemd.unified_cgroup_hierarchy=1 cgroup_no_v1=all"
+"""With the same addresses in each process the emulator translates less. The last two are the remedy for cgroup v1."""
 PYTEST_OPTIONS = ("-v", "-s", "--noconftest", "-p", "no:cacheprovider", "-p", "no:hypothesispytest")
 """Without what these tests do not need: to import it takes half a minute there."""
 DEADLINE_S = 3600
@@ -122,7 +122,9 @@ def pack(folder: Path, init: str, arguments: list[str]) -> Path:
 def passes(image: Path, initramfs: Path) -> bool:
     """Run one machine, print its console, and return whether its tests have passed."""
     command = [
-        *("timeout", str(DEADLINE_S), "qemu-system-x86_64", "-accel", "tcg", "-smp", "2", "-m", "3072"),
+        *("timeout", str(DEADLINE_S), "qemu-system-x86_64", "-accel", "tcg", "-m", "2048"),
+        # Its clock counts instructions. With real time, a busy host would make the deadlines of quaestor pass.
+        *("-icount", "shift=1,sleep=on"),
         *("-nodefaults", "-nic", "none", "-display", "none", "-serial", "stdio", "-no-reboot"),
         *("-kernel", str(image), "-initrd", str(initramfs), "-append", f"{OPTIONS} systemd.show_status=0"),
         *("-virtfs", "local,path=/,mount_tag=files,security_model=none,readonly=on,multidevs=remap"),

@@ -145,13 +145,13 @@ def _obstacle_without_systemd(rights: Rights, home: PurePath, controller: Contro
     if controller not in rights.offered:
         return Obstacle(
             cause=f"the control group {home} has not got the {controller} controller",
-            remedy=f"as root, run `{_enabling(home.parent, controller)}` (for a container, on its host), and start again",
+            remedy=f"as root, run `{_enabling(home.parent, controller)}` (for a container, on its host), "
+            "and start the cluster again",
         )
     if rights.strangers:
         leaf = _quoted(home / LAUNCHER_GROUP)
-        moving = (
-            f"mkdir -p {leaf}; for p in $(cat {_quoted(home)}/cgroup.procs); do echo $p > {leaf}/cgroup.procs; done"
-        )
+        procs = f"{_quoted(home)}/cgroup.procs"
+        moving = f"mkdir -p {leaf}; while read p; do echo $p > {leaf}/cgroup.procs; done < {procs}"
         return Obstacle(cause=_shared(rights, str(home)), remedy=f"move all of them before the start: `{moving}`")
     return None
 
