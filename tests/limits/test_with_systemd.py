@@ -129,6 +129,7 @@ def test__service_of_root__enforces_limits_through_changes_restarts_and_a_crash(
             assert "cpuLimit: 0.25 -> 0.1" in site.quaestor("plan")
             site.quaestor("apply", "--yes")
             _, (_, successor) = site.starts("Busy", 2)
+            assert (site.folder / "beside").exists()
             wait_until(lambda: not busy.exists(), PATIENCE_S, "the removal of the former group")
             assert processor_share(successor) == pytest.approx(0.1, abs=0.03)
 
@@ -188,10 +189,12 @@ def test__shell_of_a_user__warns__and_the_remedy_works__also_for_the_next_launch
     checked = site.quaestor("check")
     assert "would run without this limit if started from this shell" in checked
     scope = command_in(checked, "systemd-run").removesuffix("quaestor cluster ...").split()
-    site.launch(*site.as_user, *scope, *site.launching)
-    assert "without this limit" not in site.output
-    site.see_kill("Hog", 1)
-    site.quaestor("down")
+    try:
+        # The command that waits for the start is in the scope, too.
+        site.run(*scope, *site.launching, "--detach")
+        site.see_kill("Hog", 1)
+    finally:
+        site.quaestor("down")
     site.launch(*site.as_user, *scope, *site.launching)
     assert site.limit_findings() == []
     pid, group = site.starts("Hog", 2)[-1]

@@ -42,12 +42,17 @@ MEMBER = """\
 #!/bin/sh
 read -r group < /proc/self/cgroup
 echo "$$ $group" >> starts/$1
-if [ $1 = Busy ]; then while :; do :; done & fi
+if [ $1 = Busy ]; then
+  read -r first _ < starts/Busy
+  if [ $first != $$ ] && kill -0 $first; then touch beside; fi
+  while :; do :; done &
+fi
 until rm starts/$1.grow 2> /dev/null; do sleep 1; done
 head -c 100000000 /dev/zero | tail > /dev/null
 exec sleep 100000
 """
-"""Notes its group first. Only its children take the processor and, on request, 100 MB."""
+"""Notes its group first, and whether it runs beside the first process. Only its children take the processor and,
+on request, 100 MB."""
 
 
 def _has_controllers() -> bool:

@@ -20,7 +20,7 @@ from pathlib import Path
 PROGRAMS = ("qemu-system-x86_64", "busybox", "depmod", "modprobe")
 MODULES = ("virtio_pci", "9pnet_virtio", "9p", "overlay", "zram")
 INITS = ("systemd", "plain")
-OPTIONS = "console=ttyS0 quiet panic=-1 norandmaps systemd.unified_cgroup_hierarchy=1 cgroup_no_v1=all"
+OPTIONS = "console=ttyS0 loglevel=1 panic=-1 norandmaps systemd.unified_cgroup_hierarchy=1 cgroup_no_v1=all"
 """With the same addresses in each process the emulator translates less. The last two are the remedy for cgroup v1."""
 PYTEST_OPTIONS = ("-v", "-s", "--noconftest", "-p", "no:cacheprovider", "-p", "no:hypothesispytest")
 """Without what these tests do not need: to import it takes half a minute there."""
@@ -102,7 +102,7 @@ def copy_modules(kernel: Path, version: str, target: Path, scratch: Path) -> Non
 
 def pack(folder: Path, init: str, arguments: list[str]) -> Path:
     """Write the scripts of one machine into a folder with the modules, and return it as an initramfs."""
-    pytest = shlex.join([sys.executable, "-m", "pytest", *PYTEST_OPTIONS, *arguments])
+    pytest = shlex.join([sys.executable, "-u", "-m", "pytest", *PYTEST_OPTIONS, *arguments])
     prepare = "" if init == "systemd" else PLAIN
     (folder / "tests.sh").write_text(TESTS.format(prepare=prepare, folder=shlex.quote(str(Path.cwd())), pytest=pytest))
     (folder / "tests.service").write_text(UNIT)

@@ -25,7 +25,7 @@ class Mount:
 def mount_in(mountinfo: str) -> Mount | None:
     """Return the mount of cgroup v2 in a process's list, see proc_pid_mountinfo(5); None: there is none."""
     mounts: dict[str, Mount] = {}
-    for line in mountinfo.splitlines():
+    for line in mountinfo.split("\n"):
         fields, _, kind = line.partition(" - ")
         if kind.startswith("cgroup2 "):
             group, folder, options = (_unescaped(each) for each in fields.split(" ")[3:6])
@@ -58,7 +58,7 @@ def _of_process(pid: int, name: str) -> str:
 
 def _memberships(pid: int) -> dict[str, str]:
     """Return the groups of a process by the controllers of their hierarchy; that of cgroup v2 has none."""
-    lines = (line.split(":", 2) for line in _of_process(pid, "cgroup").splitlines())
+    lines = (line.split(":", 2) for line in _of_process(pid, "cgroup").split("\n") if line)
     return {controllers: group for _, controllers, group in lines}
 
 

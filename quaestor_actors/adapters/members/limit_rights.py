@@ -78,7 +78,17 @@ def own_processes(launcher: int, agents_directory: Path) -> set[int]:
     moved = map(int, control_groups.words(home / LAUNCHER_GROUP / "cgroup.procs"))
     # A process may have been started while its parent was moved.
     family = {**parents, **{pid: _parent_of(pid) or 0 for pid in moved}}
-    return limit_rights.descendants(family, {launcher, *marked}) & set(parents)
+    return limit_rights.descendants(family, {_first_of(launcher), launcher, *marked}) & set(parents)
+
+
+def _first_of(launcher: int) -> int:
+    """Return the command that has forked a launcher and waits for its start (`--detach`); else the launcher."""
+    try:
+        process = psutil.Process(launcher)
+        parent = process.parent()
+        return parent.pid if parent is not None and parent.cmdline() == process.cmdline() else launcher
+    except psutil.Error:
+        return launcher
 
 
 def _parents_in(group: Path) -> Mapping[int, int]:
