@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from support.limited_site import (
     HAS_SYSTEMD,
+    KILLED,
     PATIENCE_S,
     USER,
     Site,
@@ -107,7 +108,7 @@ def logged_in() -> Iterator[Site]:
 def test__service_of_root__enforces_limits_through_changes_restarts_and_a_crash() -> None:
     with site_of("root") as site:
         others = {"Busy": "cpuLimit: 0.25", "Neighbour": HOG, "Free": "restart: permanent"}
-        site.configure(Hog=f"{HOG}, user: {USER}", Job=f"{HOG}, restart: transient", **others)
+        site.configure(Hog=f"{HOG}, user: {USER}", Job=f"{HOG}, schedule: manual", **others)
         with service_of(site) as service:
             [(neighbour, own)], [(_, busy)], [(_, free)] = (
                 site.starts(each, 1) for each in ("Neighbour", "Busy", "Free")
@@ -122,7 +123,8 @@ def test__service_of_root__enforces_limits_through_changes_restarts_and_a_crash(
             assert share == pytest.approx(0.25, abs=0.04)
             site.see_kill("Hog", 1)
             assert "raise `memoryLimitMegabytes` of Hog" in " ".join(site.quaestor("explain", "Hog/1").split())
-            site.see_kill("Job", 1)
+            site.grow("Job")
+            assert KILLED in " ".join(site.quaestor("run-now", "Job").split())
             assert is_alive(neighbour)
 
             site.configure(Hog=f"{HOG}, user: {USER}", **(others | {"Busy": "cpuLimit: 0.1, maxSurge: 1"}))

@@ -94,8 +94,11 @@ class Site:
 
     def configure(self, **agents: str) -> None:
         """Write a configuration with these agents, each with its further keys."""
-        common = "executablePath: ./member, probe: none, settleSeconds: 1, stopSignal: SIGKILL"
-        lines = [f"  {name}: {{{common}, commandLineArguments: {name}, {keys}}}\n" for name, keys in agents.items()]
+        lines = []
+        for name, keys in agents.items():
+            of_service = "" if "schedule" in keys else "probe: none, settleSeconds: 1, "
+            common = f"executablePath: ./member, commandLineArguments: {name}, stopSignal: SIGKILL"
+            lines.append(f"  {name}: {{{common}, {of_service}{keys}}}\n")
         (self.folder / "new").write_text(
             f"clusterConfig: {{name: {self.name}, applyChanges: manual}}\nagents:\n{''.join(lines)}"
         )

@@ -169,7 +169,8 @@ def missing_limits(spec: ClusterSpec, rights: Rights, agents_directory: Path) ->
     for agent, controller in limit_rights.wanted_limits(spec):
         own = {pid: name for pid, (of, name) in members.items() if of == agent.agent_type}
         without = sorted({name for pid, name in own.items() if not groups.has_limit(pid, controller)}, key=by_number)
-        if without and limit_rights.obstacle(rights, controller) is None:
+        # The next run of a job gets its limits anyway, and a restart would end the present one.
+        if without and agent.job is None and limit_rights.obstacle(rights, controller) is None:
             yield Unenforced(
                 where=limit_rights.place_of_limit(agent, controller),
                 what=f"{named(without)} {'were' if len(without) > 1 else 'was'} started without this limit",
