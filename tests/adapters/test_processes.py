@@ -172,16 +172,16 @@ def test__end__makes_the_descriptor_readable(nursery: Nursery) -> None:
 
 
 @pytest.mark.parametrize(
-    ("script", "reason", "normal"),
+    ("script", "reason", "code"),
     [
-        ("exit 0", "exited with code 0", True),
-        ("exit 42", "exited with code 42", False),
-        ("kill -ABRT $$", "killed by SIGABRT", False),
-        ("kill -40 $$", "killed by signal 40", False),
+        ("exit 0", "exited with code 0", 0),
+        ("exit 42", "exited with code 42", 42),
+        ("kill -ABRT $$", "killed by SIGABRT", 134),
+        ("kill -40 $$", "killed by signal 40", 168),
     ],
 )
-def test__ending__has_the_exit_code_or_the_signal(nursery: Nursery, script: str, reason: str, normal: bool) -> None:  # noqa: FBT001 - a parameter of the table
-    assert replace(ending(nursery.spawn(script)), peak_bytes=None) == Ending(reason=reason, normal=normal)
+def test__ending__has_the_exit_code_or_the_signal(nursery: Nursery, script: str, reason: str, code: int) -> None:
+    assert replace(ending(nursery.spawn(script)), peak_bytes=None) == Ending(reason=reason, normal=code == 0, code=code)
 
 
 def test__reap__ends_what_is_left_of_the_group(nursery: Nursery) -> None:

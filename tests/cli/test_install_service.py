@@ -330,3 +330,12 @@ def test__agent_with_a_limit__gets_delegation_in_the_place_of_protected_groups()
     assert without.keys() - limited.keys() == {"ProtectControlGroups"}
     assert limited.keys() - without.keys() == {"Delegate", "ExecStopPost"}
     assert limited["Delegate"] == "cpu memory"
+
+
+def test__variables_of_the_shell_in_the_configuration__are_named_without_their_values(quaestor):
+    quaestor.configure(agent_extra="    environmentVariables: {A: '{env:REGION}', B: '{env:UNSET:-b}'}")
+    quaestor.environment_extra["REGION"] = "far-away"
+    answer = install(quaestor, "--output", "-")
+    assert "uses REGION of this shell" in answer.stderr
+    assert "`systemctl edit quaestor-test`" in answer.stderr
+    assert (answer.returncode, "far-away" in answer.stdout + answer.stderr) == (0, False)

@@ -69,7 +69,7 @@ def test_anchors_extends_includes_and_the_override_add_up() -> None:
 
 def test_limits_are_converted() -> None:
     service = "{command: a, deploy: {resources: {limits: {cpus: '0.5', memory: 1G}}}}"
-    result = translated({FILE: f"services: {{a: {service}, b: {{command: b, cpus: 0}}}}"}, is_checked=False)
+    result = translated({FILE: f"services: {{a: {service}, b: {{command: b, cpus: 0}}}}"})
     assert result.keys("a", "cpuLimit", "memoryLimitMegabytes") == [0.5, 1074]
     assert result.keys("b", "cpuLimit") == [None]
 

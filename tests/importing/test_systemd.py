@@ -93,7 +93,7 @@ def test_a_folder_has_instances_timers_and_an_order() -> None:
 def test_an_instance_is_named_like_a_file_and_has_limits() -> None:
     template = {"a@.service": "[Service]\nExecStart=/bin/a %I\nMemoryMax=1G\nCPUQuota=150%\n"}
     assert "import them by name: a@1.service" in refusal(template)
-    result = translated(template, "a@srv-www.service", is_checked=False)
+    result = translated(template, "a@srv-www.service")
     assert result.command("a-srv-www") == ["/bin/a", "srv/www"]
     assert result.keys("a-srv-www", "memoryLimitMegabytes", "cpuLimit") == [1074, 1.5]
 

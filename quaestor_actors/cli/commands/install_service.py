@@ -272,6 +272,17 @@ def _load(directory: Path | None, environ: Mapping[str, str]) -> tuple[str, Path
         return "cluster" if is_cluster else "load-balancer", found, load(found, environ=environ)
 
 
+def _variables(service: Service, loaded: LoadedCluster) -> str:
+    """Return a remark on the variables of this shell that the configuration uses; empty: there are none."""
+    used = [name for name, value in loaded.configuration.secrets.items() if value and name in os.environ]
+    if not (names := [name for name in used if name != "PATH"]):
+        return ""
+    return (
+        f"the configuration uses {', '.join(names)} of this shell, and the service does not inherit variables; "
+        f"set them with `{_systemctl(service)} edit {service.name}`, as Environment={names[0]}=VALUE below [Service]"
+    )
+
+
 def _agents_of_other_users(service: Service) -> list[str]:
     """Return the agents whose members run as another user than the launcher."""
     own = service.run_as or (_own_name() if service.per_user else "root")
@@ -425,7 +436,9 @@ def install_service(
     """
     if per_user and run_as is not None:
         raise click.UsageError("--run-as is for system services; with --user the service runs as you")
-    environ = os.environ if per_user else {"PATH": SERVICE_PATH}
+    # A system service has another home and other settings. `{env:NAME}` needs the other variables, and gets a remark.
+    others = {name: value for name, value in os.environ.items() if not name.startswith(("QUAESTOR_", "XDG_", "HOME"))}
+    environ = os.environ if per_user else {**others, "PATH": SERVICE_PATH}
     verb, directory, loaded = _load(config_directory, environ)
     service = Service(
         name=name or "quaestor-" + re.sub(r"[^A-Za-z0-9:_.-]", "-", loaded.spec.name)[:100],
@@ -437,7 +450,7 @@ def install_service(
         run_as=run_as,
     )
     _check_users(service)
-    for remark in (*loaded.warnings, *_impossible_limits(loaded.spec), _exposed(service)):
+    for remark in (*loaded.warnings, *_impossible_limits(loaded.spec), _variables(service, loaded), _exposed(service)):
         if remark:
             click.echo(remark, err=True)
     _write_or_print(service, output, force=force)
