@@ -1,4 +1,4 @@
-"""Turns the schedules of other tools into the five fields of cron."""
+"""Turns the schedules of other tools into cron expressions, with a field for the seconds only where one is needed."""
 
 from __future__ import annotations
 
@@ -23,16 +23,16 @@ _OF_SYSTEMD: Final = {
 _CALENDAR: Final = re.compile(
     r"(?:(?P<days>[a-z][a-z,.-]*?),?(?: |$))?"
     r"(?:(?:\*-)?(?P<month>[\d*,./]+)-(?P<day>[\d*,./]+)(?: |$))?"
-    r"(?:(?P<hour>[\d*,./]+):(?P<minute>[\d*,./]+)(?::0+)?)?",
+    r"(?:(?P<hour>[\d*,./]+):(?P<minute>[\d*,./]+)(?::(?P<second>[\d*,./]+))?)?",
     re.ASCII,
 )
-_NO_CRON: Final = "the five fields of cron cannot say this; write `schedule` by hand"
+_NO_CRON: Final = "cron cannot say this; write `schedule` by hand"
 _MINUTE: Final = 60
 _HOURS: Final = 24
 
 
 def from_cron(text: str) -> str:
-    """Return a schedule of five fields for one that may have seconds before them.
+    """Return the schedule for five fields of cron, which may have seconds before them.
 
     Raises:
         NoCounterpartError: there is none.
@@ -40,7 +40,7 @@ def from_cron(text: str) -> str:
     match text.split():
         case [second, *fields] if len(fields) == len("mhdmw") and re.fullmatch("0+", second):
             return " ".join(fields)
-        case [_, _, _, _, _] as fields:
+        case ([_, _, _, _, _] | [_, _, _, _, _, _]) as fields:
             return " ".join(fields)
         case ["@hourly" | "@daily" | "@weekly" | "@monthly" | "@yearly" as word]:
             return word
@@ -55,6 +55,8 @@ def from_interval(seconds: float) -> str:
         NoCounterpartError: there is none.
     """
     minutes, hours = seconds / _MINUTE, seconds / _MINUTE / _MINUTE
+    if minutes < 1 and float(seconds).is_integer() and seconds > 0 and _MINUTE % seconds == 0:
+        return f"*/{seconds:g} * * * * *"
     if minutes.is_integer() and 0 < minutes < _MINUTE and _MINUTE % minutes == 0:
         return f"*/{minutes:g} * * * *"
     if hours.is_integer() and 0 < hours < _HOURS and _HOURS % hours == 0:
@@ -86,7 +88,8 @@ def from_calendar(text: str) -> tuple[str, str]:
         _field(found["month"] or "*", 1, 12),
         _weekdays(found["days"]) if found["days"] else "*",
     )
-    return " ".join(fields), zone
+    second = _field(found["second"] or "0", 0, 59)
+    return " ".join(fields if second == "0" else (second, *fields)), zone
 
 
 def _field(text: str, lowest: int, highest: int) -> str:

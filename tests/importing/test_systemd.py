@@ -9,7 +9,7 @@ import pytest
 from support.imports import refusal, translated
 
 from quaestor_actors.importing.references import NoCounterpartError
-from quaestor_actors.importing.schedules import from_calendar
+from quaestor_actors.importing.schedules import from_calendar, from_cron, from_interval
 
 
 def test_a_service_with_its_drop_in() -> None:
@@ -106,6 +106,7 @@ def test_an_instance_is_named_like_a_file_and_has_limits() -> None:
         ("*-*-* 00,12:05:00", "5 0,12 * * *"),
         ("Fri..Sun,Mon *-*-* 08..10:00", "0 8-10 * * 0,1,5,6"),
         ("Saturday 5/6:00", "0 5-23/6 * * 6"),
+        ("*:*:0/20", "*/20 * * * * *"),
         ("*-01,07-01", "0 0 1 1,7 *"),
     ],
 )
@@ -113,7 +114,13 @@ def test_a_calendar_becomes_cron(calendar: str, schedule: str) -> None:
     assert from_calendar(calendar) == (schedule, "")
 
 
-@pytest.mark.parametrize("calendar", ["Mon *-*-01..07 03:00", "*:*:30", "2030-01-01", "*-*~01", "often"])
+@pytest.mark.parametrize("calendar", ["Mon *-*-01..07 03:00", "*:*:30.5", "2030-01-01", "*-*~01", "often"])
 def test_a_calendar_that_cron_cannot_say_is_not_approximated(calendar: str) -> None:
     with pytest.raises(NoCounterpartError):
         from_calendar(calendar)
+
+
+def test_seconds_get_a_sixth_field():
+    assert (from_interval(15), from_cron("*/10 * * * * *")) == ("*/15 * * * * *", "*/10 * * * * *")
+    with pytest.raises(NoCounterpartError):
+        from_interval(45)
