@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from support.event_rings import events_in
 from support.simple_tree import agent, cluster, simple_tree
 
+from quaestor_actors.actors.agent.job_runs import JobRuns
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.present_troubles import LastViews, of_tree
 from quaestor_actors.core.hosts import cluster_keys
@@ -112,6 +113,22 @@ def test__job__starts_at_its_times_alone_and_keeps_each_result(start):
         ("running", 2, None, None),
         ("succeeded", 2, 0, None),
     ]
+
+
+def test__time_that_passes_while_the_supervisor_works__is_not_lost(start, monkeypatch):
+    tree = start(job())
+    tree.pass_time(99)
+    write_events = JobRuns.write_events
+
+    def slowly(*arguments):
+        monkeypatch.undo()
+        tree.clock.jump(2)
+        write_events(*arguments)
+
+    monkeypatch.setattr(JobRuns, "write_events", slowly)
+    tree.command(Command.START, "Backup")
+    tree.pass_time(0.1)
+    assert len(tree.spawned) == 1
 
 
 def test__failure__is_a_trouble_until_a_run_succeeds(start):

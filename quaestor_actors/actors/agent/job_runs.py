@@ -38,6 +38,8 @@ class JobRuns:
         """The fencing token with which a floating job may run here."""
         self._job_token: int | None = None
         """The one under which `_job` was read from the store."""
+        self.look_at: float | None = None
+        """When `decide` is due although nothing has happened, in monotonic seconds; None: never."""
         self._is_saved = True
         self._news: list[Run] = []
         self._early: list[Event] = []
@@ -93,22 +95,20 @@ class JobRuns:
             return None
         return JobRecord(token=self._job_token, text=text_of(self._job.record))
 
-    def _now(self, now: float, draw: float = 0.5) -> Now:
-        return Now(monotonic=now, wall=self._owner.outside.wall_clock(), draw=draw)
-
     def decide(
         self, group: Group, events: Iterable[Event], now: float, draw: float
     ) -> tuple[Group, tuple[Effect, ...]]:
         """Decide on events as `core.agent.group` does, and save the record."""
         job = self._current
         if job is None:
-            events = list(events)
+            events, self.look_at = list(events), None
             self._early += filter(runs.is_of_operator, events)
             others = (event for event in events if not runs.is_of_operator(event))
             return groups.decide(group, others, now, self._rules.members, draw)
         events, self._early = [*self._early, *events], []
-        step = runs.decide(job, group, events, self._now(now, draw), self._rules)
-        self._job = step.job
+        moment = Now(monotonic=now, wall=self._owner.outside.wall_clock(), draw=draw)
+        step = runs.decide(job, group, events, moment, self._rules)
+        self._job, self.look_at = step.job, step.look_at
         self._news += step.news
         if not self._rules.is_floating and (step.job.record != job.record or not self._is_saved):
             self._save(step.job.record)
@@ -130,11 +130,6 @@ class JobRuns:
         member_id, news, self._news = self._rules.member_id, self._news, []
         pid = member.pid if (member := group.members.get(member_id)) is not None else None
         self._ring.write([words.event_of(run, member_id, at=self._ring.now, pid=pid) for run in news])
-
-    def next_look(self) -> float | None:
-        """Return when `decide` is due although nothing has happened, in monotonic seconds; None: never."""
-        job = self._current
-        return None if job is None else runs.next_look(job, self._now(self._owner.outside.clock()), self._rules)
 
     @property
     def view(self) -> JobView:

@@ -473,7 +473,7 @@ class AgentSupervisor(CarriedActor):
         times = [group.next_deadline(self._group)]
         if self._job is not None:
             self._job.write_events(self._group)
-            times.append(self._job.next_look())
+            times.append(self._job.look_at)
         self.wake_at(DEADLINES, min((at for at in times if at is not None), default=None))
         if is_stopping and have_stopped and self._remains.are_gone:
             self._end()

@@ -67,7 +67,7 @@ class Now:
     monotonic: float
     wall: float
     """Seconds since the epoch; this clock may be set."""
-    draw: float = 0.5
+    draw: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,6 +99,8 @@ class Step:
     effects: tuple[Effect, ...]
     news: tuple[Run, ...]
     """Runs that have begun or ended."""
+    look_at: float | None
+    """When time alone next changes the job, in monotonic seconds; None: never."""
 
 
 def decide(job: Job, group: Group, events: Iterable[Event], now: Now, rules: JobRules) -> Step:
@@ -109,7 +111,13 @@ def decide(job: Job, group: Group, events: Iterable[Event], now: Now, rules: Job
         decision.look_at_clock()
         decision.stop_overdue()
         decision.start_due()
-    return Step(job=decision.job, group=decision.group, effects=tuple(decision.effects), news=tuple(decision.news))
+    return Step(
+        job=decision.job,
+        group=decision.group,
+        effects=tuple(decision.effects),
+        news=tuple(decision.news),
+        look_at=_next_look(decision.job, now, rules),
+    )
 
 
 def is_of_operator(event: Event) -> bool:
@@ -119,8 +127,8 @@ def is_of_operator(event: Event) -> bool:
     return isinstance(event, RunDue | RestartMember | RestartRolling)
 
 
-def next_look(job: Job, now: Now, rules: JobRules) -> float | None:
-    """Return when time alone next changes the job, in monotonic seconds; None: never."""
+def _next_look(job: Job, now: Now, rules: JobRules) -> float | None:
+    """Return the first deadline after a decision. With a later `now`, one that has passed since would be lost."""
     due, limit_s = job.record.due, rules.spec.max_run_s
     waits_s = [] if job.next_at is None else [LOOK_EVERY_S, job.next_at - now.wall]
     if due is not None and due.at is not None and not due.is_patient:
