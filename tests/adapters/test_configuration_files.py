@@ -38,9 +38,9 @@ def test__file_with_the_same_content__is_not_touched(tmp_path: Path) -> None:
 
 
 def test__one_file_cannot_be_written__no_file_changes(tmp_path: Path) -> None:
-    file, other = tmp_path / "cluster.yml", tmp_path / "missing" / "balancer.yml"
+    file, other = tmp_path / "cluster.yml", tmp_path / "cluster.yml" / "balancer.yml"
     file.write_bytes(b"old")
-    with pytest.raises(OperationError, match=r"balancer\.yml cannot be written: No such file or directory"):
+    with pytest.raises(OperationError, match=r"balancer\.yml cannot be written: File exists"):
         configuration_files.write({file: b"new", other: b"added"})
     assert file.read_bytes() == b"old"
     assert names_in(tmp_path) == ["cluster.yml"]

@@ -45,9 +45,9 @@ FAULTS_OF_ACTORS = (
     Fault(
         name="agent: its timer is not set again",
         file="actors/agent/supervisor.py",
-        old="        self.wake_at(DEADLINES, group.next_deadline(self._group))\n",
+        old="        self.wake_at(DEADLINES, min((at for at in times if at is not None), default=None))\n",
         new="        if DEADLINES not in self._wakeups:\n"
-        "            self.wake_at(DEADLINES, group.next_deadline(self._group))\n",
+        "            self.wake_at(DEADLINES, min((at for at in times if at is not None), default=None))\n",
         tests=_ACTORS,
     ),
     Fault(

@@ -19,8 +19,8 @@ FAULTS_OF_FORMER_CONFIGURATIONS = (
     Fault(
         name="former configurations: another release of the same files counts as the same",
         file="core/configuration.py",
-        old="(self.digest, self.folder, self.links) == (other.digest, other.folder, other.links)",
-        new="(self.digest, self.folder) == (other.digest, other.folder)",
+        old="(self.folder, self.links) == (other.folder, other.links)",
+        new="self.folder == other.folder",
         tests=_AGAIN,
     ),
     Fault(
@@ -47,7 +47,7 @@ FAULTS_OF_FORMER_CONFIGURATIONS = (
     Fault(
         name="former configurations: the balancer's present file is read",
         file="config/files.py",
-        old="return next(islice(self._contents, 1, None), self.folder / file_name)",
+        old="return next(found, self.folder / file_name)",
         new="return self.folder / file_name",
         tests=_AGAIN,
     ),

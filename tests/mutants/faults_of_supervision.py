@@ -186,8 +186,8 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="agents: stop in the order of their start",
         file="core/tree/cluster_agents.py",
-        old="return {name: deepest - own for name, own in depths.items()}",
-        new="return {name: own - deepest + deepest for name, own in depths.items()}",
+        old="return {name: deepest - depths[name] for name in depends_on}",
+        new="return {name: depths[name] for name in depends_on}",
         tests=_CLUSTER,
     ),
     Fault(
@@ -291,7 +291,7 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="order of stop is not reversed",
         file="core/tree/cluster_agents.py",
-        old="    return {name: deepest - own for name, own in depths.items()}",
+        old="    return {name: deepest - depths[name] for name in depends_on}",
         new="    return depths",
         tests=_CLUSTER,
     ),

@@ -95,8 +95,8 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="root: carries out a command with an unknown selector",
         file="actors/root/root.py",
-        old="            if not members or chosen.unknown:\n",
-        new="            if not members:\n",
+        old="if not members or chosen.unknown or",
+        new="if not members or",
         tests=_OPERATORS,
     ),
     Fault(

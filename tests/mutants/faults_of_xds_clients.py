@@ -76,7 +76,7 @@ FAULTS_OF_XDS_CLIENTS = (
     Fault(
         name="xds bootstrap: members take the place of one that their agent names",
         file="actors/agent/member_processes.py",
-        old="& {*self._environment, *dict(launch.environment)}",
+        old="& {*self._environment, *dict(launch.environment), *dict(launch.secrets)}",
         new="& {*self._environment}",
         tests=("tests/actors/test_bootstrap_of_members.py",),
     ),

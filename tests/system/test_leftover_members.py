@@ -11,6 +11,7 @@ from support.waiting import wait_until
 
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
+from quaestor_actors.core.agent.launch import launch_spec
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ShutdownAction
 from quaestor_actors.system.guardian import leftover_members
 
@@ -22,7 +23,9 @@ SPEC = ClusterSpec(name="small", agents=(ENDED, KEPT))
 def started(folder: Path, agent: AgentSpec, number: int = 1) -> WatchedProcess:
     """Start a member as its supervisor does."""
     tag = f"{folder / agent.agent_type}.json {agent.agent_type}/{number} 3 5161"
-    return processes.spawn(agent, member=tag, port=5161, environment=os.environ, log_path=folder / "log")
+    return processes.spawn(
+        launch_spec(agent, number), member=tag, port=5161, environment=os.environ, log_path=folder / "log"
+    )
 
 
 def test__members_that_must_end__are_ended_and_named(tmp_path: Path) -> None:
@@ -47,7 +50,11 @@ def test__members_that_must_end__are_ended_and_named(tmp_path: Path) -> None:
 def test__members_of_agents_that_are_not_configured__are_found_by_name(tmp_path: Path) -> None:
     first, other = started(tmp_path, ENDED), started(tmp_path, KEPT)
     foreign_mark = processes.spawn(
-        KEPT, member=f"{tmp_path}/nonsense", port=5161, environment=os.environ, log_path=tmp_path / "log"
+        launch_spec(KEPT, 1),
+        member=f"{tmp_path}/nonsense",
+        port=5161,
+        environment=os.environ,
+        log_path=tmp_path / "log",
     )
     assert leftover_members.unconfigured_members({"b"}, tmp_path) == {"a b/1": first.process.pid}
     assert leftover_members.unconfigured_members({"a b", "b"}, tmp_path) == {}
