@@ -102,6 +102,7 @@ def test__worker_killed_and_restarted_from_outside__is_offered_again(start: Star
     running.expect_offered(one)
 
 
+@pytest.mark.long
 def test__worker_hangs__is_withheld_until_it_resumes(start: Start, start_worker: StartWorker) -> None:
     running = start(response_timeout_s=0.5)
     hanging, other = start_worker(), start_worker()

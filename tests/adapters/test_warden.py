@@ -160,6 +160,7 @@ def test__renewed_term__lets_members_run_on(place: Place) -> None:
     assert copy.poll() is None
 
 
+@pytest.mark.long
 def test__warden__is_the_only_one_and_ends_when_nothing_floats(place: Place) -> None:
     place.remember("Cron", ends_in_s=3.0)
     first = place.start_warden()

@@ -79,6 +79,7 @@ def test__each_kind_of_call__is_spread_and_answered(make_field: Any, open_channe
     assert ports_of_connections(channel) == ports
 
 
+@pytest.mark.long
 def test__generated_stubs_and_processes_killed_by_sigkill__the_client_goes_on(
     make_field: Any, open_channel: Open
 ) -> None:

@@ -91,6 +91,7 @@ def test__ctrl_c__ends_only_the_command(cluster: Cluster) -> None:
     assert cluster.member("Worker/1")["state"] == "drained"
 
 
+@pytest.mark.long
 def test__no_wait__ends_at_once(cluster: Cluster) -> None:
     with_a_busy_first_worker(cluster)
     cluster.launch()

@@ -56,6 +56,7 @@ def test__depends_on_completed__starts_after_the_job(cluster: Cluster) -> None:
     assert cluster.member("Store/1")["state"] == "stopped"
 
 
+@pytest.mark.long
 def test__start_concurrency__limits_how_many_start_at_once(cluster: Cluster) -> None:
     cluster.write(
         f"""

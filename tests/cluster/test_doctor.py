@@ -82,6 +82,7 @@ def clock() -> Iterator[tuple[int, list[float]]]:
     server.server_close()
 
 
+@pytest.mark.long
 def test__no_problem__exits_0_also_with_a_running_cluster(cluster: Cluster) -> None:
     assert findings(cluster) == {}
     cluster.launch()

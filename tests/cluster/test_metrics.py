@@ -43,6 +43,7 @@ def port(cluster: Cluster) -> int:
     return found
 
 
+@pytest.mark.long
 def test__counters__survive_the_actors_that_count(cluster: Cluster, port: int) -> None:
     cluster.launch()
     cluster.wait_for_output(f"metrics on http://127.0.0.1:{port}/metrics")

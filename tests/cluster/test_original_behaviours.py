@@ -127,6 +127,7 @@ def test__two_hosts__the_less_utilised_one_comes_first_in_the_original(
         assert answer[-1] == near[1]
 
 
+@pytest.mark.long
 def test__warm_balancer__answers_many_callers(balancer: Cluster, start: Start, ranking: str) -> None:
     with ExitStack() as stack:
         ports = [busy_worker(stack, 0) for _ in range(2)]

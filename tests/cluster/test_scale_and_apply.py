@@ -53,6 +53,7 @@ def test__scale__holds_until_the_configuration_is_applied(cluster: Cluster) -> N
     assert "nothing would change" in again.stderr
 
 
+@pytest.mark.long
 def test__scale__impossible_count__is_refused(cluster: Cluster) -> None:
     cluster.launch()
     more = cluster.run("scale", "Worker", "3")

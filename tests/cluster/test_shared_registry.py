@@ -59,6 +59,7 @@ def test__two_clusters__see_each_other_but_not_one_that_lost_its_power(tmp_path:
         expect(b.client, b.ports)
 
 
+@pytest.mark.long
 def test__entries_of_the_original__are_used_and_unknown_keys_are_skipped(tmp_path: Path, etcd: EtcdCluster) -> None:
     """Entries without a lease, as the original writes them, count until they are deleted."""
     with run_site(tmp_path / "a", "a", etcd.spec().endpoints, workers=1) as a, run_worker() as worker:

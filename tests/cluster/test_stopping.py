@@ -35,6 +35,7 @@ def pid_in(file: Path) -> int:
     return int(wait_until(lambda: file.exists() and file.read_text().strip(), what=f"a pid in {file.name}"))
 
 
+@pytest.mark.long
 def test__busy_member__is_deregistered_and_drained_until_the_deadline(cluster: Cluster) -> None:
     cluster.configure(agent_extra="    drainSeconds: 0.7")
     text = (cluster.directory / "quaestor.cluster.config.yml").read_text()

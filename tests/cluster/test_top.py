@@ -44,6 +44,7 @@ def test__hanging_balancer__is_reported_and_the_rest_is_shown(running: Cluster) 
     assert "Worker/2  serving" in page
 
 
+@pytest.mark.long
 def test__at_80_by_24__keys_command_the_selected_member(running: Cluster, tmp_path: Path) -> None:
     with tmux(tmp_path, columns=80, lines=24, environment=running.environment) as window:
         window.start(str(QUAESTOR), "top")

@@ -233,6 +233,7 @@ def test__killed_launcher__actors_run_on_and_the_next_launcher_takes_over(cluste
     assert cluster.stop() == 0
 
 
+@pytest.mark.long
 def test__connection__needs_a_running_cluster_and_its_cookie(cluster: Cluster) -> None:
     with pytest.raises(NotRunningError, match="no cluster 'test' is running"):
         connect("test")

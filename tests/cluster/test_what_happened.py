@@ -112,6 +112,7 @@ def test__kills__are_shown_by_every_verb_also_after_the_end(cluster: Cluster) ->
     assert re.search(r"\. test ended at [\d:]+: as commanded; quaestor events shows more\n", ended.stderr)
 
 
+@pytest.mark.long
 def test__wait__can_start_before_the_cluster(cluster: Cluster) -> None:
     with terminal(str(QUAESTOR), "wait", "Worker", environment=cluster.environment) as waiting:
         waiting.expect(lambda text: "waiting for the cluster: away: no cluster is running" in text, "what it waits for")

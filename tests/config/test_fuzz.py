@@ -22,6 +22,7 @@ AGENT = b"clusterConfig: {name: a}\nagents: [{agentType: A, executablePath: /bin
 AGENTS = b"clusterConfig: {name: a}\nagents: %b"
 
 
+@pytest.mark.long
 @pytest.mark.hypothesis
 @pytest.mark.timeout(profiles.deadline_s(300))
 def test__any_structure__gives_a_configuration_or_faults() -> None:

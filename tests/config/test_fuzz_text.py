@@ -13,6 +13,7 @@ from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
 SOUP = st.binary(max_size=80) | st.text("-:[]{}&*!|>'\"%@`#?, \n\tab<0\\uU", max_size=60).map(str.encode)
 
 
+@pytest.mark.long
 @pytest.mark.hypothesis
 @pytest.mark.timeout(profiles.deadline_s(300))
 def test__any_corrupted_file__gives_a_configuration_or_faults() -> None:

@@ -113,6 +113,7 @@ def asgi_location(app: Any, path: str, **scope: Any) -> str:
 # With real servers
 
 
+@pytest.mark.long
 def test__curl_reaches_the_leader_through_a_follower_with_any_method_and_body(tmp_path: Path) -> None:
     environment = {**os.environ, "QUAESTOR_PEERS_DIR": str(tmp_path), "PYTHONPATH": str(TESTS)}
     with run_groups(tmp_path), ExitStack() as ends:

@@ -18,6 +18,7 @@ from contextlib import suppress
 from datetime import UTC
 from difflib import get_close_matches
 from enum import StrEnum
+from functools import cache
 from typing import Annotated, Final
 
 from cronsim import CronSimError
@@ -251,10 +252,16 @@ def _schedule(text: str) -> str:
     return " ".join(fields)
 
 
+@cache
+def _time_zones() -> dict[str, str]:
+    """Return the zones of this machine by their names in small letters. To find them opens hundreds of files."""
+    return {name.lower(): name for name in zoneinfo.available_timezones()}
+
+
 def _time_zone(text: str) -> str:
     with suppress(zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
         return zoneinfo.ZoneInfo(text).key
-    known = {name.lower(): name for name in zoneinfo.available_timezones()}
+    known = _time_zones()
     if text.lower() in known:
         return known[text.lower()]
     if not known:
