@@ -132,6 +132,8 @@ def test__every_verb__in_a_terminal(cluster: Cluster, window: Tmux, tmp_path: Pa
         "xds-bootstrap",
         "api",
         "notify",
+        "import",
+        "run-now",
     }
     assert set(COMMANDS) - done == elsewhere
 

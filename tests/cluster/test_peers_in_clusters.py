@@ -165,7 +165,11 @@ def loaded(cluster: Cluster) -> set[str]:
     names = {line.rpartition("|")[2].strip() for log in logs for line in log.read_text().splitlines()}
     assert "quaestor_actors.actors.registry" in names
     return {
-        name for name in names if re.search(r"quaestor_actors\.(cluster|peers|core\.peers|.*joined|.*groups)", name)
+        name
+        for name in names
+        if re.search(
+            r"quaestor_actors\.(cluster|peers|core\.peers|.*joined|.*shown_groups|core\.metrics\.groups)", name
+        )
     }
 
 

@@ -61,7 +61,7 @@ def status(folder: Path) -> tuple[int, str]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("damages", [DAMAGES[:1], pytest.param(DAMAGES[1:], marks=pytest.mark.long)])
+@pytest.mark.parametrize("damages", [DAMAGES[:1], DAMAGES[1:]])
 def test__folder_of_a_running_cluster__is_restored(tmp_path: Path, damages: Sequence[Callable[[Path], object]]) -> None:
     run = tmp_path / "run"
     with launched(tmp_path, SMALL) as launcher:

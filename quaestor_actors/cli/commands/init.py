@@ -170,7 +170,11 @@ def _check(starter: Starter) -> None:
     from pydantic import TypeAdapter, ValidationError
 
     from quaestor_actors.config.keys.value_rules import Arguments, FileName, ServiceName
+    from quaestor_actors.config.keys.variables import variable_in
 
+    for word in (starter.program, *starter.arguments, *dict(starter.variables).values(), *starter.services):
+        if (found := variable_in(word)) is not None:
+            raise click.UsageError(f"{found} would not reach the program as it is; write it into the new file yourself")
     texts: list[tuple[Any, str]] = [
         (FileName, starter.program),
         (FileName, starter.working_directory),

@@ -62,6 +62,12 @@ def with_variables(root: yaml.Node, value_of: Callable[[str], str | None], repor
     return replaced(root, "", "")
 
 
+def variable_in(text: str) -> str | None:
+    """Return the first part of a text that `with_variables` would replace; None: there is none."""
+    found = _VARIABLE.search(text)
+    return None if found is None else found[0]
+
+
 def _name(key: yaml.Node) -> str:
     return key.value if isinstance(key, yaml.ScalarNode) else ""
 
