@@ -40,24 +40,22 @@ class ConfigFault:
 class ConfigError(QuaestorError):
     """The configuration cannot be used; `faults` has all of its faults, in file order."""
 
-    def __init__(
-        self, faults: tuple[ConfigFault, ...], spec: Any = None, configuration: Any = None, read: Any = None
-    ) -> None:
+    def __init__(self, faults: tuple[ConfigFault, ...], spec: Any = None, configuration: Any = None) -> None:
         """Take all faults at once, so that one run shows them all.
 
         Args:
             faults: at least one fault.
             spec: the `ClusterSpec` of the files. It is kept only if this machine lacks something, and the files are
                 correct.
-            configuration: the content of the files, as `LoadedCluster` has it; kept with `spec`.
-            read: the same as far as it was read, whatever the faults are; None: nothing was read.
+            configuration: the content of the files, as `LoadedCluster` has it, as far as it was read. The attribute
+                `configuration` keeps it with `spec`; the attribute `read` keeps it whatever the faults are.
         """
         super().__init__("\n".join(str(fault) for fault in faults))
         self.faults = faults
         is_usable = all(fault.is_lack for fault in faults)
         self.spec = spec if is_usable else None
         self.configuration: Any = configuration if is_usable else None
-        self.read: Any = read
+        self.read: Any = configuration
 
     @property
     def leading_file(self) -> str:
@@ -69,9 +67,9 @@ class ConfigError(QuaestorError):
         """Whether the same files may be usable in a moment."""
         return bool(self.faults) and all(fault.may_pass for fault in self.faults)
 
-    def __reduce__(self) -> tuple[type[ConfigError], tuple[tuple[ConfigFault, ...], Any, Any, Any]]:
+    def __reduce__(self) -> tuple[type[ConfigError], tuple[tuple[ConfigFault, ...], Any, Any]]:
         """Cross process borders with the faults, not with their text."""
-        return type(self), (self.faults, self.spec, self.configuration, self.read)
+        return type(self), (self.faults, self.spec, self.read)
 
 
 class NotRunningError(QuaestorError):

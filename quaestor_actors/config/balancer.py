@@ -335,7 +335,7 @@ def load_balancer(
         static_agents=tuple(agent for agent in workers if not agent.exclude_from_registry),
         stores=tuple(store for _, store in balancer.stores),
         metrics=balancer.metrics,
-        digest=digest_of(filter(None, [files.document(file, Report(file=str(file)))])),
+        digest=digest_of(filter(None, [files.as_written[file]])),
     )
     if not spec.static_agents and not spec.stores:
         message = f"no {WORKER} agent is registered, so only services that register themselves are balanced"

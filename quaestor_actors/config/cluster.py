@@ -148,7 +148,7 @@ def load_cluster(
     warn_of_switch(environ, Place(), report)
     root = files.resolved(file, report, environ=environ)
     if root is None:
-        raise ConfigError(report.sorted_faults(), read=files.configuration(""))
+        raise ConfigError(report.sorted_faults(), configuration=files.configuration(""))
     root = with_current_keys(root, report, is_run=True)
     entries = _top_entries(root, report)
     section = _cluster_section(root, entries.get("clusterConfig"), report)
@@ -200,7 +200,7 @@ def load_cluster(
     configuration = files.configuration(spec.digest)
     if faults := [fault for each in reports for fault in each.sorted_faults()]:
         lacking = replace(spec, lacks=tuple(fault.message for fault in faults))
-        raise ConfigError(tuple(faults), lacking, configuration, read=configuration)
+        raise ConfigError(tuple(faults), lacking, configuration)
     return LoadedCluster(
         spec=spec,
         files=tuple(read),
@@ -212,8 +212,8 @@ def load_cluster(
 
 def _digest(files: ConfigFiles, read: list[Path]) -> str:
     """Return the digest of the files as they are written: the values of their variables may differ between hosts."""
-    # Their faults are in the reports already.
-    root, *others = (files.document(file, Report(file=str(file))) for file in read)
+    root, *others = (files.as_written[file] for file in read)
+    # Its faults are in the report already.
     leading = None if root is None else with_current_keys(root, Report(file=""), is_run=True)
     return digest_of(filter(None, (leading, *others)))
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import json
 import os
 import re
 import shlex
@@ -14,7 +13,7 @@ from dotenv.parser import parse_stream
 
 from quaestor_actors.config.checks.private_file import check_private_file
 from quaestor_actors.config.yaml.report import Place
-from quaestor_actors.config.yaml.text import LINE_BREAK, place_at
+from quaestor_actors.config.yaml.text import LINE_BREAK, place_at, text_in
 from quaestor_actors.files.folder_names import followed
 from quaestor_actors.files.paths import absolute
 
@@ -117,14 +116,12 @@ def _variables_in(content: bytes, report: Report) -> dict[str, str]:
 
 def _decoded(content: bytes, report: Report) -> str:
     """Return the text of a file. Bytes that are not UTF-8 reach the members as they are."""
-    encoding = json.detect_encoding(content)
     try:
-        text = content.decode(encoding, errors="surrogateescape" if encoding.startswith("utf-8") else "strict")
-    except UnicodeDecodeError:
-        report.fault(Place(), f"begins as {encoding.upper()[:6]}, but is not valid in that encoding; save it as UTF-8")
+        text = text_in(content)
+    except UnicodeError as error:
+        report.fault(Place(), f"{error}; save it as UTF-8")
         return ""
     if "\0" in text:
         report.fault(place_at(text.partition("\0")[0]), "a NUL, which no variable can hold; save the file as UTF-8")
         return ""
-    # DOS ends text files with this character.
-    return LINE_BREAK.sub("\n", text.removesuffix("\x1a"))
+    return LINE_BREAK.sub("\n", text)

@@ -39,14 +39,13 @@ class ConfigFiles:
         """The links in its path, each with the folder behind it."""
         self.secret_files: Mapping[str, bytes] = {}
         """The secrets as they were, which count before those that are there now."""
+        self.size = 0
+        """The bytes of all documents so far."""
+        self.as_written: dict[Path, yaml.Node | None] = {}
+        """The root node of each document so far, without the values of its variables; None: as for `resolved`."""
         self._contents: dict[Path, bytes] = {}
         self._secrets: dict[str, bytes] = {}
         self._watched: dict[str, None] = {}
-
-    @property
-    def size(self) -> int:
-        """The bytes of all documents so far."""
-        return sum(map(len, self._contents.values()))
 
     def leading(self, file_name: str) -> Path:
         """Return the leading file, which need not exist.
@@ -113,18 +112,19 @@ class ConfigFiles:
             return value
 
         before = len(report.faults)
-        root = self.document(file, report, may_be_empty=may_be_empty)
+        root = self.as_written[file] = self._document(file, report, may_be_empty=may_be_empty)
         root = None if root is None else with_variables(root, value_of, report)
         # Without its variables, the file would have further faults that follow from that.
         return root if len(report.faults) == before else None
 
-    def document(self, file: Path, report: Report, *, may_be_empty: bool = False) -> yaml.Node | None:
+    def _document(self, file: Path, report: Report, *, may_be_empty: bool) -> yaml.Node | None:
         """Return the root node of a file as it is written; as `document_of`."""
         if file not in self._contents:
             content = read_bytes(file, report)
             if content is None:
                 return None
             self._contents[file] = content
+            self.size += len(content)
         return document_of(self._contents[file], report, may_be_empty=may_be_empty)
 
     def configuration(self, digest: str) -> Configuration:
@@ -155,7 +155,8 @@ class FormerFiles(ConfigFiles):
         self.links = still_there(configuration.links)
         self.secret_files = configuration.secrets
         self._contents = {Path(name): content for name, content in configuration.files.items()}
-        self._secrets, self._watched = {}, {}
+        self.size = sum(map(len, self._contents.values()))
+        self.as_written, self._secrets, self._watched = {}, {}, {}
         self._is_carried = not configuration.digest
         """The files come from another host, and are not written yet. This host may have further ones to include."""
 

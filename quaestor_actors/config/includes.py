@@ -82,7 +82,7 @@ def _matches(pattern: str, place: Place, files: ConfigFiles, report: Report) -> 
         report.fault(place, f"there is no file {files.folder / pattern}; create it, or remove it here")
     stem, ending = os.path.splitext(pattern)  # noqa: PTH122 - a pattern
     if ending in {".yml", ".yaml"} and "*" in stem:
-        for other in files.unread_beside(found, f"{stem}.[yY]*[lL]"):
+        for other in files.unread_beside(set(found), f"{stem}.[yY]*[lL]"):
             report.warn(place, f"{shown(pattern)} does not match {other}; rename the file if it has agents")
     return found
 

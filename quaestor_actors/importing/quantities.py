@@ -12,6 +12,7 @@ from typing import Final
 
 from quaestor_actors.config.yaml.values import TRUTHS, shown
 from quaestor_actors.core.operator.scaling import MOST_MEMBERS
+from quaestor_actors.core.spec import BYTES_PER_MEGABYTE
 from quaestor_actors.importing.references import NoCounterpartError
 
 _NUMBER: Final = r"(?:[0-9]{1,20}(?:\.[0-9]{0,20})?|\.[0-9]{1,20})"
@@ -90,7 +91,7 @@ def size(text: str) -> int:
 
 def megabytes(text: str) -> int:
     """Return a size in our megabytes of 1,000,000 bytes, rounded up."""
-    return -(-size(text) // 1_000_000)
+    return -(-size(text) // BYTES_PER_MEGABYTE)
 
 
 def signal_name(text: str) -> str:

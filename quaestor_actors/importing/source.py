@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import os
 import re
 import stat
 from bisect import bisect_right
@@ -13,12 +11,13 @@ from pathlib import Path
 from typing import Final
 
 from quaestor_actors.config.yaml.report import one_line
+from quaestor_actors.config.yaml.text import LINE_BREAK, NO_TEXT, text_in
 from quaestor_actors.errors import ConfigError, ConfigFault
+from quaestor_actors.files import paths
 from quaestor_actors.files.folder_names import current_folder
 
 MOST_BYTES: Final = 2 * 1024 * 1024
 
-_NOT_UTF_8: Final = re.compile("[\udc80-\udcff]")
 _COMMENT_MARKS: Final = re.compile(r"^\s*(?:[#;]+|//|/\*+|\*+(?!/)) ?|\*{1,9}/$")
 _STRANGERS: Final = (
     (re.compile("^\x1b", re.MULTILINE), "a colour code of a terminal; copy the text without colours"),
@@ -60,15 +59,14 @@ class Source:
         self.file = file
         self.comments: dict[int, list[str]] = {}
         """The comments above and beside each line that has more than a comment."""
-        encoding = json.detect_encoding(raw)
         try:
-            text = raw.decode(encoding, errors="surrogateescape" if encoding.startswith("utf-8") else "strict")
-        except UnicodeDecodeError:
+            text = text_in(raw)
+        except UnicodeError:
             raise Origin(file).error("is no text in UTF-8 or UTF-16; save it as UTF-8") from None
-        # DOS ends text files with this character. A file that was joined from two may have a second byte order mark.
-        text = re.sub("\r\n?", "\n", text.removesuffix("\x1a")).replace("\n\ufeff", "\n").lstrip("\ufeff")
-        self._unreadable = [found.start() for found in _NOT_UTF_8.finditer(text)]
-        self.text = _NOT_UTF_8.sub(lambda found: bytes([ord(found[0]) - 0xDC00]).decode("cp1252", "replace"), text)
+        # A file that was joined from two may have a second byte order mark.
+        text = LINE_BREAK.sub("\n", text).replace("\n\ufeff", "\n").lstrip("\ufeff")
+        self._unreadable = [found.start() for found in NO_TEXT.finditer(text)]
+        self.text = NO_TEXT.sub(lambda found: bytes([ord(found[0]) - 0xDC00]).decode("cp1252", "replace"), text)
         self._starts = [0, *(found.end() for found in re.finditer("\n", text))]
         for pattern, message in _STRANGERS:
             if found := pattern.search(text):
@@ -157,4 +155,4 @@ class Sources:
 
 def absolute(path: Path) -> Path:
     """Return a path from the root, with its links: a link such as `current` shall lead to the next release, too."""
-    return Path(os.path.abspath(path))  # noqa: PTH100 - `resolve` would follow them
+    return Path(paths.absolute(path))

@@ -3,29 +3,19 @@
 from __future__ import annotations
 
 import os
-import shlex
 from pathlib import Path
 
 import click
 
 from quaestor_actors.cli.commands.check import check
-from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.files.folder_names import current_folder, stable_name
+from quaestor_actors.cli.new_configuration import directory_option, force_option, new_file_in, option_for
+from quaestor_actors.errors import OperationError
 
 KINDS = ("supervisord", "pm2", "procfile", "process-compose", "systemd", "docker-compose")
 
 
 @click.command("import")
-@click.option(
-    "-c",
-    "--configDir",
-    "--config-dir",
-    "directory",
-    type=click.Path(path_type=Path, file_okay=False),
-    default=Path(),
-    metavar="DIR",
-    help="Folder of the new file. Default: the current one.",
-)
+@directory_option
 @click.option(
     "--from",
     "kind",
@@ -35,7 +25,7 @@ KINDS = ("supervisord", "pm2", "procfile", "process-compose", "systemd", "docker
 )
 @click.option("--name", metavar="NAME", help="Name of the cluster. Default: that of the project, or of its folder.")
 @click.option("--env", "profile", default="", metavar="NAME", help="For pm2: add the variables of env_NAME.")
-@click.option("--force", is_flag=True, help="Replace a configuration that is there.")
+@force_option
 @click.argument("files", nargs=-1, required=True, type=click.Path(path_type=Path, readable=False), metavar="FILE...")
 def import_(
     files: tuple[Path, ...], *, directory: Path, kind: str | None, name: str | None, profile: str, force: bool
@@ -48,9 +38,7 @@ def import_(
     Example: quaestor import /etc/supervisor/supervisord.conf -c /etc/quaestor
     """
     # Only this verb needs these packages, and only when it runs.
-    from quaestor_actors.config import CLUSTER_FILE
     from quaestor_actors.config.keys.value_rules import name_problem
-    from quaestor_actors.config.locate import FILE_OF_BOTH, configuration_file, spellings
     from quaestor_actors.importing.agents import plain_name
     from quaestor_actors.importing.kinds import imported
     from quaestor_actors.importing.notes import report
@@ -58,11 +46,8 @@ def import_(
 
     if name is not None and (problem := name_problem(name)):
         raise click.BadParameter(problem, param_hint="--name")
-    folder = stable_name(directory)
-    file = configuration_file(folder, CLUSTER_FILE)
-    there = [*spellings(folder, CLUSTER_FILE), *spellings(folder, FILE_OF_BOTH)]
-    if there and not force:
-        raise ConflictError(f"{directory / there[0].name} is there already; nothing was written (--force replaces it)")
+    file = new_file_in(directory, force=force)
+    folder = file.parent
     found = imported(files, kind=kind, profile=profile)
     name = name or plain_name(found.name) or "cluster"
     is_private = not found.sources.are_public
@@ -72,7 +57,7 @@ def import_(
     click.echo(f"wrote {directory / file.name}: {counts}{privacy}")
     if lines := list(report(found)):
         click.echo("\n".join(["", "Left out, or different here (the file has the same notes):", *lines, ""]))
-    where = "" if folder == current_folder() else f" -c {shlex.quote(str(directory))}"
+    where = option_for(directory)
     click.echo(f"quaestor check{where}:")
     click.get_current_context().invoke(check, config_directory=directory, host=None)
     click.echo(f"next: stop the programs in {found.kind}; then `quaestor cluster{where}` runs them", err=True)

@@ -16,11 +16,12 @@ from typing import Any
 import click
 
 from quaestor_actors.cli.drawing.starter import Starter, starter_text
+from quaestor_actors.cli.new_configuration import directory_option, force_option, new_file_in, option_for
 from quaestor_actors.core.operator.scaling import MOST_MEMBERS
 from quaestor_actors.core.placeholders import PORT
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, WORKER
-from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.files.folder_names import current_folder, stable_name
+from quaestor_actors.errors import OperationError
+from quaestor_actors.files.folder_names import current_folder
 
 EXAMPLE = f"quaestor init --service Greeter -- python server.py {PORT}"
 
@@ -66,17 +67,8 @@ class _CommandLast(click.Command):
 @click.option(
     "--count", type=click.IntRange(1, MOST_MEMBERS), default=1, show_default=True, help="How many processes to run."
 )
-@click.option(
-    "-c",
-    "--configDir",
-    "--config-dir",
-    "directory",
-    type=click.Path(path_type=Path, file_okay=False),
-    default=Path(),
-    metavar="DIR",
-    help="Folder of the new file. Default: the current one.",
-)
-@click.option("--force", is_flag=True, help="Replace a configuration that is there.")
+@directory_option
+@force_option
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- COMMAND...")
 def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, directory: Path, force: bool) -> None:
     """Write a configuration that runs COMMAND, with comments on the keys that most services need.
@@ -87,14 +79,11 @@ def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, dir
     Example: quaestor init --service Greeter --count 3 -- python server.py {Port}
     """
     # Only this verb needs the package of the configuration, and only when it runs.
-    from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
-    from quaestor_actors.config.locate import FILE_OF_BOTH, configuration_file, spellings
+    from quaestor_actors.config import LOAD_BALANCER_FILE
+    from quaestor_actors.config.locate import spellings
 
-    folder = stable_name(directory)
-    file = configuration_file(folder, CLUSTER_FILE)
-    there = [*spellings(folder, CLUSTER_FILE), *spellings(folder, FILE_OF_BOTH)]
-    if there and not force:
-        raise ConflictError(f"{directory / there[0].name} is there already; nothing was written (--force replaces it)")
+    file = new_file_in(directory, force=force)
+    folder = file.parent
     balancer_files = spellings(folder, LOAD_BALANCER_FILE)
     starter = starter_of(
         command,
@@ -111,7 +100,7 @@ def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, dir
     except OSError as error:
         raise OperationError(f"cannot write {error.filename}: {error.strerror}") from error
     click.echo(f"wrote {directory / file.name}{', in a new folder' if is_new else ''}")
-    where = "" if folder == current_folder() else f" -c {shlex.quote(str(directory))}"
+    where = option_for(directory)
     click.echo(f"next: `quaestor cluster{where}` runs it, and `quaestor status` shows it", err=True)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from quaestor_actors.config.keys.models import PROBE_KEYS
 from quaestor_actors.config.yaml.values import TRUTHS, shown
 from quaestor_actors.core.probe import ProbeKind
 
@@ -17,8 +18,6 @@ ASSUME_HEALTHY = "QUAESTOR_ASSUME_PROCESS_ALWAYS_HEALTHY"
 """With the value `true` there are no health checks: for all agents, or for the agent that has the variable."""
 
 _TRUTHS: Final = {**TRUTHS, "1": True, "0": False, "": False}
-
-_KEY_OF = {"probePath": ProbeKind.HTTP, "probeCommand": ProbeKind.EXEC}
 
 
 def warn_of_switch(variables: Mapping[str, str], place: Place, report: Report) -> None:
@@ -41,7 +40,7 @@ def check_probe(agent: AgentSection, report: Report) -> None:
     if "probe" in section.broken:
         return
     kind = section.keys.probe
-    for key, needed in _KEY_OF.items():
+    for key, needed in PROBE_KEYS.items():
         if key in section.entries and kind is not needed:
             found = f"found probe {kind}" if "probe" in section.entries else f"and {kind} is the default"
             report.fault(

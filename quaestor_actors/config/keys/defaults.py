@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import yaml
 
-from quaestor_actors.config.keys.models import JOB_KEYS, SERVICE_KEYS, AgentKeys
+from quaestor_actors.config.keys.models import JOB_KEYS, PROBE_KEYS, SERVICE_KEYS, AgentKeys
 from quaestor_actors.config.keys.sections import read_section
 from quaestor_actors.config.yaml.lists import as_list
 from quaestor_actors.config.yaml.values import is_null
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
 _OF_ONE_AGENT: Final = ("agentType", "ports", "schedule")
 _MERGED_BY_NAME: Final = frozenset({"environmentVariables", "rlimits"})
-_OF_PROBE: Final = {"probePath": "http", "probeCommand": "exec"}
 
 
 def read_defaults(entry: KeyEntry | None, report: Report) -> dict[str, KeyEntry]:
@@ -46,7 +45,8 @@ def with_defaults(own: Mapping[str, KeyEntry], *, defaults: Mapping[str, KeyEntr
     if name == KEY_VALUE_STORE or (name == LOAD_BALANCER and "executablePath" not in own):
         # The cluster knows how its own parts are started and checked.
         return dict(own)
-    entries = {key: entry for key, entry in defaults.items() if key not in _unfit(own, defaults)}
+    unfit = _unfit(own, defaults)
+    entries = {key: entry for key, entry in defaults.items() if key not in unfit}
     if "dependsOn" in entries:
         entries["dependsOn"] = _without(entries["dependsOn"], name)
     for key, entry in own.items():
@@ -55,15 +55,15 @@ def with_defaults(own: Mapping[str, KeyEntry], *, defaults: Mapping[str, KeyEntr
 
 
 def _text(entry: KeyEntry | None) -> str:
-    is_text = entry is not None and isinstance(entry.node, yaml.ScalarNode) and not is_null(entry.node)
-    return entry.node.value if entry is not None and is_text else ""
+    node = None if entry is None else entry.node
+    return node.value if isinstance(node, yaml.ScalarNode) and not is_null(node) else ""
 
 
 def _unfit(own: Mapping[str, KeyEntry], defaults: Mapping[str, KeyEntry]) -> set[str]:
     """Return the keys that would contradict the agent's own."""
     given = {key for key, entry in own.items() if not is_null(entry.node)}
     probe = _text(own.get("probe") or defaults.get("probe")).lower()
-    unfit = {key for key, needed in _OF_PROBE.items() if probe != needed}
+    unfit = {key for key, needed in PROBE_KEYS.items() if probe != needed}
     unfit |= SERVICE_KEYS if "schedule" in given else JOB_KEYS
     if "floating" in given:
         unfit |= {"hosts", "processCount", "clusterShutdownAction"}

@@ -328,6 +328,9 @@ class AgentKeys(Keys):
     store_password_file: FileName | None = None
 
 
+PROBE_KEYS: Final = {"probePath": ProbeKind.HTTP, "probeCommand": ProbeKind.EXEC}
+"""The keys that belong to one kind of health check."""
+
 JOB_KEYS: Final = frozenset({"timeZone", "missedRuns", "overlappingRuns", "maxRunSeconds"})
 """The keys of an agent that need `schedule`."""
 

@@ -24,7 +24,7 @@ STAND_IN: Final = "\ufffd"
 _OTHER_LINE_BREAKS: Final = re.compile("[\x85\u2028\u2029]")
 """Characters that end lines in YAML 1.1, and so for PyYAML, but neither in YAML 1.2 nor in editors."""
 
-_NO_TEXT: Final = re.compile("[\udc80-\udcff]")
+NO_TEXT: Final = re.compile("[\udc80-\udcff]")
 """The characters that Python's `surrogateescape` puts in place of such bytes."""
 
 
@@ -54,21 +54,31 @@ def place_at(before: str) -> Place:
     return Place(line=len(lines), column=len(lines[-1]) + 1)
 
 
-def decoded(raw: bytes, report: Report) -> Text | None:
-    """Return the text of a file; None: it is not text, and the report has the fault."""
+def text_in(raw: bytes) -> str:
+    """Return the text in the bytes of a file. Bytes that are not UTF-8 become characters of `NO_TEXT`.
+
+    Raises:
+        UnicodeError: the file begins as UTF-16 or UTF-32, and is not valid in that encoding; the message says so.
+    """
     # The first bytes give the encoding, in YAML (1.2.2, section 5.2) as in JSON.
     encoding = json.detect_encoding(raw)
     try:
         text = raw.decode(encoding, errors="surrogateescape" if encoding.startswith("utf-8") else "strict")
-    except UnicodeDecodeError:
-        report.fault(
-            Place(), f"begins as {encoding.upper()[:6]}, but is not valid in that encoding; save the file as UTF-8"
-        )
-        return None
+    except UnicodeDecodeError as error:
+        raise UnicodeError(f"begins as {encoding.upper()[:6]}, but is not valid in that encoding") from error
     # DOS ends text files with this character.
-    text = text.removesuffix("\x1a")
-    unreadable = tuple((found.start(), ord(found[0]) - 0xDC00) for found in _NO_TEXT.finditer(text))
-    text = _NO_TEXT.sub(STAND_IN, text) if unreadable else text
+    return text.removesuffix("\x1a")
+
+
+def decoded(raw: bytes, report: Report) -> Text | None:
+    """Return the text of a YAML file; None: it is not text, and the report has the fault."""
+    try:
+        text = text_in(raw)
+    except UnicodeError as error:
+        report.fault(Place(), f"{error}; save the file as UTF-8")
+        return None
+    unreadable = tuple((found.start(), ord(found[0]) - 0xDC00) for found in NO_TEXT.finditer(text))
+    text = NO_TEXT.sub(STAND_IN, text) if unreadable else text
     return Text(text=text, unreadable=unreadable) if _is_yaml(text, report) else None
 
 
