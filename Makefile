@@ -12,6 +12,7 @@ RUN_READY := $(VENV)/.ready-run
 TEST_READY := $(VENV)/.ready-test
 LINT_READY := $(VENV)/.ready-lint
 TOOLS_READY := $(VENV)/.ready-tools
+RELEASE_READY := $(VENV)/.ready-release
 PROTOS_READY := $(VENV)/.ready-protos
 CLIENTS_READY := $(VENV)/.ready-clients
 NODE_READY := $(VENV)/.ready-node
@@ -24,7 +25,7 @@ PAGE := quaestor_actors/cli/page
 VERSIONS := requirements/tested.txt
 INSTALL = -m pip install -qq --disable-pip-version-check --constraint $(VERSIONS)
 COMPILE = $(BIN)/uv pip compile -q --universal --no-header --no-annotate --upgrade
-OF_TESTS := pyproject.toml --all-extras --group test --group tools
+OF_TESTS := pyproject.toml --all-extras --group test --group tools --group release
 
 # No worker that dies is replaced: pytest-xdist 3.8 may then wait for ever (its issue 1378); so the run fails, and ends.
 # Many tests wait for processes that they have started: two a core keep it busy.
@@ -32,7 +33,7 @@ PROCESSES := $(shell expr 2 '*' $$(nproc))
 PYTEST := pytest -n $(PROCESSES) --dist loadfile --no-loadscope-reorder --max-worker-restart 0
 
 .PHONY: help run test clients test-long test-latest test-newest test-lowest versions check lint bench balance xds api page \
-  registry leaders hosts machines changes outages histories limits nightly mutants coverage soak screenshots protos clean
+  registry leaders hosts machines changes outages histories limits nightly mutants coverage soak screenshots protos release clean
 .DEFAULT_GOAL := help
 
 help:  ## Show this list
@@ -45,7 +46,7 @@ run: $(RUN_READY)  ## Run the sample cluster until Ctrl+C
 test: $(TEST_READY)  ## Prove the project (5 minutes on two cores)
 	PYTHONHASHSEED=0 $(BIN)/python -m $(PYTEST) -m "not long"
 
-test-long: $(TEST_READY) $(CLIENTS_READY) $(NODE_READY)  ## Run what is slow by nature, all examples, and the lowest versions (25 minutes)
+test-long: $(TEST_READY) $(RELEASE_READY) $(CLIENTS_READY) $(NODE_READY)  ## Run what is slow by nature, all examples, and the lowest versions (25 minutes)
 	PYTHONHASHSEED=0 QUAESTOR_PROFILE=long $(BIN)/python -m $(PYTEST) -m "long or hypothesis"
 	$(MAKE) test-lowest
 
@@ -69,6 +70,7 @@ lint: $(LINT_READY) $(NODE_READY)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
+	$(BIN)/mypy .ci/release.py
 	$(BIN)/lint-imports
 	$(NODE_BIN)/biome ci --error-on-warnings --indent-style=space --line-width=120 $(PAGE)
 	$(NODE_BIN)/tsc --allowJs --checkJs --noEmit --strict --target es2023 --module es2022 $(PAGE)/main.js
@@ -133,6 +135,14 @@ screenshots: $(TEST_READY) $(NODE_READY)  ## Take the pictures of the documentat
 	$(BIN)/python docs/screenshots/take.py
 	QUAESTOR_PICTURES=docs/screenshots $(BIN)/python -m pytest -q tests/page/test_looks.py
 
+# The web address of the repository, and `github` or `gitlab` if its host name does not tell. Set here, so that only the
+# command line changes them, and no variable of the environment.
+URL :=
+FORGE :=
+
+release: $(RELEASE_READY)  ## Build and check the sdist and the wheel in dist/; uploads nothing (URL= is the repository's address)
+	@$(BIN)/python .ci/release.py --url '$(URL)' --forge '$(FORGE)'
+
 $(RUN_READY): pyproject.toml setup.cfg $(VERSIONS)
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 11) else \
 	  "quaestor needs Python 3.11 or later, this is " + sys.version.split()[0] + "; try: make PYTHON=python3.11")'
@@ -151,6 +161,10 @@ $(LINT_READY): $(TEST_READY)
 
 $(TOOLS_READY): $(RUN_READY)
 	$(BIN)/python $(INSTALL) --group tools
+	touch $@
+
+$(RELEASE_READY): $(RUN_READY)
+	$(BIN)/python $(INSTALL) --group release
 	touch $@
 
 $(NODE_READY): requirements/package.json | $(RUN_READY)

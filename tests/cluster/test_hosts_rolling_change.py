@@ -94,7 +94,7 @@ def test__host_of_another_minor_version__works_with_the_others(tmp_path: Path, t
                 "    mood: str = 'fine'\n",
             ),
             ("actors/root/view.py", r"            scaled=[^\n]*\n", "            mood='better',\n"),
-            ("actors/root/view.py", r"= package_version\(\)", "= '0.2.0'"),
+            ("actors/root/view.py", r"= package_version\(\)", "= '0.99.0'"),
             ("cli/drawing/status.py", r'        "scaled": [^\n]*\n', ""),
             ("cli/drawing/status.py", r", \*_scaled\(trees\)", ""),
             ("core/crossing.py", r"OLDEST, NEWEST = 1, 2", "OLDEST, NEWEST = 1, 3"),
@@ -104,8 +104,8 @@ def test__host_of_another_minor_version__works_with_the_others(tmp_path: Path, t
     start_hosts(two)
     for host in two:
         versions = {name: seen["version"] for name, seen in host.hosts().items()}
-        assert versions.pop("a2") == "0.2.0"
-        assert "a2 runs quaestor 0.2.0" in host.run("hosts").stdout
+        assert versions.pop("a2") == "0.99.0"
+        assert "a2 runs quaestor 0.99.0" in host.run("hosts").stdout
     for host, member in ((first, "Sleeper/1@a2"), (second, "Sleeper/1@a1")):
         answer = host.run("restart", member)
         assert (answer.returncode, answer.stdout) == (0, f"restart {member}: serving\n"), answer.stderr

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,6 +11,7 @@ import pytest
 from support.cluster import ROOT
 from support.followed_page import BLOCK, Shell, follow, replaced, shell, type_in
 from support.ports import free_port
+from support.project_files import make_checkout
 from support.sample_ports import sample_ports
 
 README = ROOT / "README.md"
@@ -21,23 +20,10 @@ FIRST_SERVICE = ROOT / "docs" / "first-service.md"
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 
-def git(folder: Path, *arguments: str) -> str:
-    command = ["git", "-c", "user.name=test", "-c", "user.email=test@localhost", *arguments]
-    return subprocess.run(command, cwd=folder, check=True, capture_output=True, text=True).stdout
-
-
 @pytest.fixture(scope="module")
 def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a clone of the project with the present files, also with those that are not committed yet."""
-    clone: Path = tmp_path_factory.mktemp("clone") / "quaestor"
-    for name in git(ROOT, "ls-files", "--cached", "--others", "--exclude-standard", "-z").split("\0"):
-        if name and (ROOT / name).is_file():
-            (clone / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(ROOT / name, clone / name)
-    git(clone, "init", "--quiet")
-    git(clone, "add", "--all")
-    git(clone, "commit", "--quiet", "--message", "The present files")
-    return clone
+    return make_checkout(tmp_path_factory.mktemp("clone") / "quaestor")
 
 
 @pytest.fixture

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import configparser
-import subprocess
 import tomllib
 
 from support.cluster import ROOT
+from support.project_files import project_files
 
 from quaestor_actors.adapters.machine.package_version import VERSION
 
@@ -15,6 +15,7 @@ ALLOWED = {
     ".gitignore",
     "CHANGELOG.md",
     "LICENSE",
+    "MANIFEST.in",
     "Makefile",
     "README.md",
     "benchmarks",
@@ -31,8 +32,7 @@ ALLOWED = {
 
 
 def test__top_level__is_what_was_agreed() -> None:
-    files = subprocess.run(["git", "ls-files"], cwd=ROOT, capture_output=True, text=True, check=True).stdout
-    assert {line.partition("/")[0] for line in files.splitlines()} <= ALLOWED
+    assert {name.partition("/")[0] for name in project_files()} <= ALLOWED
 
 
 def test__metadata__each_key_in_one_place() -> None:
@@ -40,7 +40,8 @@ def test__metadata__each_key_in_one_place() -> None:
     setup = configparser.ConfigParser()
     setup.read(ROOT / "setup.cfg")
     assert "setuptools" not in pyproject["tool"]
-    assert set(setup.sections()) == {
+    # Setuptools adds `egg_info` in an sdist.
+    assert set(setup.sections()) - {"egg_info"} == {
         "options",
         "options.packages.find",
         "options.package_data",

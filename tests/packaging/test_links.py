@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-import subprocess
 from pathlib import Path
 
 from support.cluster import ROOT
+from support.project_files import project_files
 
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 BLOCK = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
@@ -25,8 +25,7 @@ def leads_somewhere(page: Path, link: str) -> bool:
 
 
 def test__links__lead_to_a_file_and_a_heading() -> None:
-    names = subprocess.run(["git", "ls-files", "*.md"], cwd=ROOT, capture_output=True, text=True, check=True).stdout
-    pages = [ROOT / name for name in names.split()]
+    pages = [ROOT / name for name in project_files() if name.endswith(".md")]
     links = [(page, link) for page in pages for link in LINK.findall(BLOCK.sub("", page.read_text()))]
     inner = [(page, link) for page, link in links if "://" not in link]
     assert len(inner) > 100

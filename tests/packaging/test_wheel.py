@@ -1,4 +1,4 @@
-"""An installed wheel, not the checkout, runs the sample with its default configuration."""
+"""`make release` passes its checks, and its wheel, not the checkout, runs the sample with its default configuration."""
 
 from __future__ import annotations
 
@@ -7,27 +7,45 @@ import signal
 import subprocess
 import sys
 import sysconfig
+import tarfile
 import venv
+import zipfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from support.cluster import ROOT
 from support.discovery import discovery
+from support.project_files import make_checkout
 from support.sample_ports import BALANCER_PORT, WORKER_PORTS, sample_ports
 from support.waiting import wait_until
 
+from quaestor_actors.adapters.machine.package_version import VERSION
+
+URL = "https://git.example/team/quaestor"
+
 
 @pytest.fixture(scope="module")
-def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Run the script of `make release` in a checkout that has files of earlier runs; return the output directory."""
+    pytest.importorskip("twine", reason="the tools of `make release` are missing; `make test-long` installs them")
+    checkout = make_checkout(tmp_path_factory.mktemp("release"))
+    for junk in ("docs/untracked.md", "examples/peers/playground.cookie"):
+        (checkout / junk).touch()
+    command = [sys.executable, checkout / ".ci" / "release.py", "--url", URL]
+    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=280)
+    assert done.returncode == 0, done.stderr
+    return checkout / "dist"
+
+
+@pytest.fixture(scope="module")
+def installed(dist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Install the wheel into an environment that borrows only the dependencies from this one; return its bin folder."""
     folder: Path = tmp_path_factory.mktemp("wheel")
-    build = [sys.executable, "-m", "build", "--wheel", "--no-isolation", "--outdir", str(folder), str(ROOT)]
-    subprocess.run(build, check=True, capture_output=True, timeout=200)
     venv.create(folder / "venv", with_pip=False, symlinks=True)
     site = next((folder / "venv" / "lib").glob("python*/site-packages"))
     (site / "borrowed.pth").write_text(sysconfig.get_path("purelib") + "\n")
-    wheel = next(folder.glob("*.whl"))
+    wheel = next(dist.glob("*.whl"))
     python = folder / "venv" / "bin" / "python"
     pip = [sys.executable, "-m", "pip", "--python", str(python), "install", "--quiet", "--no-deps", str(wheel)]
     subprocess.run(pip, check=True, capture_output=True, timeout=200)
@@ -51,6 +69,18 @@ def launcher(installed: Path, tmp_path: Path) -> Iterator[subprocess.Popen[str]]
         if process.poll() is None:
             process.terminate()
             process.wait(30)
+
+
+@pytest.mark.long
+def test__sdist_and_wheel__have_the_same_page_with_absolute_links(dist: Path) -> None:
+    name = f"quaestor_actors-{VERSION}"
+    with tarfile.open(dist / f"{name}.tar.gz") as sdist, zipfile.ZipFile(next(dist.glob("*.whl"))) as wheel:
+        metadata = wheel.read(f"{name}.dist-info/METADATA").decode()
+        assert sdist.extractfile(f"{name}/PKG-INFO").read().decode() == metadata
+        assert sdist.extractfile(f"{name}/README.md").read() == (ROOT / "README.md").read_bytes()
+        assert not [each for each in wheel.namelist() if each.endswith(".cookie")]
+    assert f"Project-URL: Source, {URL}\n" in metadata
+    assert f"]({URL}/blob/v{VERSION}/docs/" in metadata
 
 
 @pytest.mark.long

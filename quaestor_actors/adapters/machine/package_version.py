@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-VERSION = "0.1.0"
+VERSION = "0.2.0"
 """The same as in pyproject.toml. The module that reads it from the installed package takes 1.5 MB in every actor."""
 
 

@@ -1,0 +1,39 @@
+"""The files of the project, in a git checkout and in an unpacked sdist."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+from support.cluster import ROOT
+
+_METADATA = "quaestor_actors.egg-info"
+
+
+def git(directory: Path, *arguments: str) -> str:
+    """Run git, and return its output."""
+    command = ["git", "-c", "user.name=test", "-c", "user.email=test@localhost", *arguments]
+    return subprocess.run(command, cwd=directory, check=True, capture_output=True, text=True).stdout
+
+
+def project_files(*, untracked: bool = False) -> list[str]:
+    """Return the names of the tracked files. An sdist has no git, but a list of its files."""
+    if (ROOT / ".git").exists():
+        others = ["--others", "--exclude-standard"] if untracked else []
+        names = git(ROOT, "ls-files", "--cached", *others, "-z").split("\0")
+    else:
+        names = (ROOT / _METADATA / "SOURCES.txt").read_text().splitlines()
+        names = [name for name in names if name.partition("/")[0] not in {_METADATA, "DESCRIPTION.md", "PKG-INFO"}]
+    return [name for name in names if (ROOT / name).is_file()]
+
+
+def make_checkout(clone: Path) -> Path:
+    """Make a git checkout with the present files, also with those that are not committed yet, and return it."""
+    for name in project_files(untracked=True):
+        (clone / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / name, clone / name)
+    git(clone, "init", "--quiet")
+    git(clone, "add", "--all")
+    git(clone, "commit", "--quiet", "--message", "The present files")
+    return clone
