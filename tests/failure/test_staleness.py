@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from support.discovery_history import Cause, Promises
 from support.discovery_plan import plan
-from support.discovery_world import run_world
+from support.discovery_world import PATIENCE_S, run_world
 from support.etcd import run_etcd
 from support.profiles import examples
 
@@ -31,6 +31,10 @@ PROMISES = Promises(
 REST_S = BOUND_S + 0.8
 """Longer than any bound, so that all answers agree at the end."""
 
+TTL_S = 3 * PATIENCE_S
+"""No lease may end here, however long the successor of a registrar takes to start on a busy machine. A registrar that
+has lost its lease keeps vanished locations for 3 s, on purpose; test_staleness_outages.py checks that."""
+
 OWNERS = (0, 0, 0, 1, 1, 1)
 STEPS = 24
 SEEDS = range(examples(1))
@@ -39,7 +43,7 @@ SEEDS = range(examples(1))
 @pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 def test__memory__answers_keep_the_bounds(seed: int) -> None:
-    with run_world(owners=OWNERS) as world:
+    with run_world(owners=OWNERS, ttl_s=TTL_S) as world:
         world.tell(plan(seed, STEPS, owners=OWNERS, rest_s=REST_S))
     world.check(PROMISES)
 
@@ -47,6 +51,6 @@ def test__memory__answers_keep_the_bounds(seed: int) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 def test__etcd__answers_keep_the_bounds(tmp_path: Path, seed: int) -> None:
-    with run_etcd(tmp_path) as etcd, run_world(owners=OWNERS, store=etcd.spec()) as world:
+    with run_etcd(tmp_path) as etcd, run_world(owners=OWNERS, store=etcd.spec(), ttl_s=TTL_S) as world:
         world.tell(plan(seed, STEPS, owners=OWNERS, rest_s=REST_S))
     world.check(PROMISES)
