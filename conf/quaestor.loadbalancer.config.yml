@@ -7,7 +7,7 @@ loadBalancerConfig:
   # certificate:                           # PEM chain; with the key, clients connect by TLS
   # privateKeyFile:                        # PEM, without a password
   # enforceMutualTls: false              # true: clients need a certificate, too
-  # caCertificateFile:                     # PEM: who signs clients' and services' certificates; default: the system's roots
+  # caCertificateFile:                     # PEM: CA certificates for clients and services; default: the system's
   # ranking: least_loaded                  # or original, or a class of yours: package.module:Class
   # serviceResponseTimeoutSeconds: 2       # a service that answers later is left out
   # recentlyUsedTimeoutSeconds: 5          # among equals, a service handed out within this time comes last

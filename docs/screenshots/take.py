@@ -27,7 +27,7 @@ COLUMNS, LINES = 100, 50
 COMMANDS = {"status": ("status",), "top": ("top",), "explain": ("explain", "Report/1")}
 LINES_OF_TOP = 13
 """`top` fills the terminal."""
-LAST_WORDS, SCREENS = b"q end", 4
+LAST_WORDS, SCREENS = b"q quit", 4
 """How a screen of `top` ends, and the first one with the processor time, after an empty one."""
 DEADLINE_S = 60
 FAILURES = 5

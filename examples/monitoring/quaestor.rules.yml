@@ -9,8 +9,8 @@ groups:
         annotations:
           summary: The cluster at {{ $labels.instance }} does not answer
           description: >-
-            Its host is down or cannot be reached, or the cluster has ended there. Its members may still run.
-            On the host, `quaestor status` says whether the cluster runs, and `quaestor events` why it has ended.
+            Its host is down or cannot be reached, or the cluster has stopped there. Its members may still run.
+            On the host, `quaestor status` says whether the cluster runs, and `quaestor events` why it stopped.
             `quaestor cluster` starts it again, and adopts members that still run.
 
       - alert: QuaestorMemberGivenUp
@@ -86,7 +86,7 @@ groups:
           summary: The last configuration has failed at {{ $labels.instance }}
           description: >-
             Members did not serve with it, so it was {{ if eq $labels.result "paused" }}stopped halfway, and waits for a
-            person{{ else }}taken back, and the former one is in force{{ end }}. `quaestor history` shows the reason.
+            person{{ else }}rolled back, and the previous one is in force{{ end }}. `quaestor history` shows the reason.
             Correct the files, and apply them.
 
       - alert: QuaestorCertificateExpires

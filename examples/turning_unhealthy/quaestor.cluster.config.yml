@@ -1,4 +1,4 @@
-# A worker that turns unhealthy after 100 seconds, and one that stays healthy. The balancer leaves the first one out at
+# A member that turns unhealthy after 100 seconds, and one that stays healthy. The balancer leaves the first one out at
 # once, so clients notice nothing. It finishes its requests, and is restarted. `quaestor events -f` shows it.
 
 clusterConfig:

@@ -109,7 +109,7 @@ def _of_members(tree: TreeView, tally: Tallies) -> Iterator[Family]:
     )
     yield _gauge(
         "quaestor_member_state",
-        "The present state of a member; the value is always 1.",
+        "The current state of a member; the value is always 1.",
         [Sample((*_labels_of(member), ("state", member.state)), 1) for member in members],
     )
     kept = {agent: tally(restarts_file(agent)) for agent in {_agent_of(member) for member in members}}
@@ -169,7 +169,7 @@ def _of_usage(tree: TreeView, found: Findings) -> Iterator[Family]:
     used = [(_labels_of(each), found.usage[each.pid]) for each in tree.members if each.pid and each.pid in found.usage]
     yield _counter(
         "quaestor_member_cpu_seconds_total",
-        "Processor time of a member's present process and of those that it has started.",
+        "CPU time of a member's current process and its child processes.",
         [Sample(labels, total.cpu_s) for labels, total in used],
     )
     yield _gauge(
@@ -190,10 +190,10 @@ def _of_usage(tree: TreeView, found: Findings) -> Iterator[Family]:
     if (machine := found.machine) is not None:
         yield _counter(
             "quaestor_host_cpu_seconds_total",
-            "The time in which the processors of this host have worked, all together.",
+            "Total CPU time used on this host.",
             [Sample((), machine.cpu_s)],
         )
-        yield _gauge("quaestor_host_cpus", "Processors of this host.", [Sample((), machine.cpus)])
+        yield _gauge("quaestor_host_cpus", "CPUs of this host.", [Sample((), machine.cpus)])
         yield _gauge("quaestor_host_memory_bytes", "Memory of this host.", [Sample((), machine.memory_bytes)])
         yield _gauge(
             "quaestor_host_memory_available_bytes",
@@ -272,7 +272,7 @@ def _of_registry(tree: TreeView) -> Iterator[Family]:
     )
     yield _gauge(
         "quaestor_registry_state",
-        "Connection of the registry to its store: 1 for the present state, 0 for the others.",
+        "Connection of the registry to its store: 1 for the current state, 0 for the others.",
         [Sample((*store, ("state", state)), registry.state == state) for state in REGISTRY_STATES],
     )
 

@@ -275,7 +275,7 @@ class Notifier(ProcessActor):
         except OSError as error:
             if self._is_writable:
                 self._is_writable = False
-                self.log.error("cannot write %s: %s; messages go on", alert_file.NAME, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
+                self.log.error("cannot write %s: %s; messages are still sent", alert_file.NAME, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
         else:
             self._saved, self._is_writable = remembered, True
 

@@ -24,7 +24,7 @@ HOLD_S = 10.0
 """How long services stay registered after the daemon has ended: it may be restarted, and its members join again."""
 
 LOOK = "look for the peers daemon"
-FORGET = "forget services of the former peers daemon"
+FORGET = "forget services of the previous peers daemon"
 
 
 class PeerServices:

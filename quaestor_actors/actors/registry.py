@@ -143,7 +143,7 @@ class _AnyRegistry(TreeActor):
                 missing = sorted(self._registry.awaited)
                 others = len(missing) - NAMED_OWNERS
                 self.log.warning(
-                    "%s%s did not announce any registrations in time; going on without them",
+                    "%s%s did not announce any registrations in time; continuing without them",
                     ", ".join(missing[:NAMED_OWNERS]),
                     f" and {others} more" if others > 0 else "",
                 )

@@ -59,7 +59,7 @@ def _imported(module_name: str, folder: str | None) -> Any:
     except ModuleNotFoundError as error:
         if error.name is not None and f"{module_name}.".startswith(f"{error.name}."):
             beside = "" if folder is None else "put it beside the configuration, "
-            remedy = f"{beside}install it beside quaestor-actors, or name its folder in PYTHONPATH"
+            remedy = f"{beside}install it beside quaestor-actors, or add its directory to PYTHONPATH"
             raise ActorModuleMissingError(f"there is no module {error.name}; {remedy}") from error
         raise ActorClassError(f"{module_name} cannot be imported: {_brief(error)}") from error
     except (Exception, SystemExit) as error:

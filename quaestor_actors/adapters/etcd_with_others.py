@@ -62,7 +62,7 @@ def _move_aside(data: Path, log: Path) -> None:
         if folder.exists():
             aside = next(path for number in count(1) if not (path := Path(f"{folder}.unused-{number}")).exists())
             folder.rename(aside)
-            _report(f"joins a cluster as a new member; the data of the former member are now in {aside}")
+            _report(f"joins a cluster as a new member; the previous member's data is now in {aside}")
 
 
 def _ask(urls: list[str], context: ssl.SSLContext, data: DataOwner | None) -> list[KnownCluster]:

@@ -103,7 +103,7 @@ def _by_path(name: str) -> Callable[[], Any]:
         module = import_module(module_name)
     except ModuleNotFoundError as error:
         if error.name is not None and f"{module_name}.".startswith(f"{error.name}."):
-            remedy = "install it beside quaestor-actors, or name its folder in PYTHONPATH"
+            remedy = "install it beside quaestor-actors, or add its directory to PYTHONPATH"
             raise _unusable(f"there is no module {error.name}; {remedy}", may_pass=True) from error
         raise _unusable(f"{module_name} cannot be imported: {_brief(error)}") from error
     except (Exception, SystemExit) as error:

@@ -91,7 +91,7 @@ class Staleness:
                 if age_s > limit_s:
                     wrong.append(
                         f"an answer for {answer.service} names port {port}, which had been {how} for {age_s:.1f} s "
-                        f"when the question was asked (allowed: {limit_s:g} s)"
+                        f"when the request was sent (allowed: {limit_s:g} s)"
                     )
         return wrong
 

@@ -104,7 +104,7 @@ class LockedDisk:
             NotPossibleError: root can write to them all the same.
         """
         if os.geteuid() == 0:
-            raise NotPossibleError("root may not mount a small disk here, and can write to protected folders")
+            raise NotPossibleError("root may not mount a small disk here, and can write to protected directories")
         self._set_mode(0o500)
         return "state and logs cannot be written"
 

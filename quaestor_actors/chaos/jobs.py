@@ -26,7 +26,7 @@ def main(file: str) -> None:
         )
     pid, status = os.wait()
     with Path(file).open("a", encoding="utf-8") as ended:
-        ended.write(f"job {pid} of the member with pid {os.getpid()} ended with {os.waitstatus_to_exitcode(status)}\n")
+        ended.write(f"job {pid} of the member with pid {os.getpid()} exited with {os.waitstatus_to_exitcode(status)}\n")
 
 
 if __name__ == "__main__":

@@ -240,9 +240,9 @@ class _ChaosRun:
         if code is None:
             return False
         if not expected:
-            raise BrokenError(f"the launcher ended with {code}, without a fault that ends it")
+            raise BrokenError(f"the launcher exited with {code}, though no fault should have ended it")
         if code not in {0, -signal.SIGKILL}:
-            raise BrokenError(f"the launcher ended with {code}")
+            raise BrokenError(f"the launcher exited with {code}")
         self._cluster.launch()
         return True
 

@@ -80,7 +80,7 @@ class Narrator:
         """Print the actions of a new configuration."""
         self._expected = _members_of(spec)
         if plan.refusal is not None:
-            refused = f"{plan.refusal}; everything goes on as before"
+            refused = f"{plan.refusal}; everything continues as before"
             self._print(EventKind.CONFIGURATION, spec.name, "refused", refused)
         elif not plan.actions:
             same = "the new configuration means the same as the old one"
@@ -101,7 +101,7 @@ class Narrator:
         with contextlib.suppress(OSError):
             if blockers:
                 # A narrow terminal cuts the end.
-                change = f"waiting for {first_of(blockers)}; Ctrl+C again ends members at once"
+                change = f"waiting for {first_of(blockers)}; Ctrl+C again kills members at once"
                 self._progress.show(change, next_step=blockers[0].next_step)
             else:
                 self._progress.show("waiting for the actors to end", left_s=left_s)
@@ -199,7 +199,7 @@ class Narrator:
         complete = bool(states) and serving + done == len(states)
         if complete and not self._all_serving:
             base = runtime_directory.base_directory(os.environ)
-            end = "Ctrl+C stops" if self._terminal is not None else f"`{command_for('down', base, self._name)}` ends"
+            end = "Ctrl+C stops" if self._terminal is not None else f"`{command_for('down', base, self._name)}` stops"
             hint = f"; `{command_for('status', base, self._name)}` shows them, {end} them"
             hint = "" if self._has_served else hint
             self._has_served = True

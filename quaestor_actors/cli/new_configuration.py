@@ -18,10 +18,10 @@ directory_option = click.option(
     type=click.Path(path_type=Path, file_okay=False),
     default=Path(),
     metavar="DIR",
-    help="Folder of the new file. Default: the current one.",
+    help="Directory for the new file. Default: the current directory.",
 )
 
-force_option = click.option("--force", is_flag=True, help="Replace a configuration that is there.")
+force_option = click.option("--force", is_flag=True, help="Replace an existing configuration.")
 
 
 def new_file_in(directory: Path, *, force: bool) -> Path:

@@ -59,7 +59,7 @@ config_option = click.option(
     "config_directory",
     type=click.Path(path_type=Path),
     metavar="DIR",
-    help="Folder of the configuration files. Default: the current folder if it has them, else the sample's.",
+    help="Directory of the configuration files. Default: the current directory if it has them, otherwise the sample.",
 )
 
 host_option = click.option(
@@ -73,18 +73,18 @@ cluster_option = click.option(
     "name",
     metavar="NAME",
     shell_complete=cluster_names,
-    help="Name of the cluster; needed where several run.",
+    help="Name of the cluster. Required if several are running.",
 )
 
 
 hosts_option = click.option(
     "--hosts",
     metavar="all|HOST,...",
-    help="Of several hosts, these: one after the other, until one fails. Default: only this one.",
+    help="Act on these hosts, one at a time, until one fails. Default: only this host.",
 )
 
 carry_option = click.option(
-    "--carry", is_flag=True, help="With --hosts: copy the configuration files of this host there."
+    "--carry", is_flag=True, help="With --hosts: copy this host's configuration files to those hosts."
 )
 
 
@@ -220,7 +220,9 @@ def period_options(command: Callable[..., Any]) -> Callable[..., Any]:
         "--since",
         type=When(),
         metavar="WHEN",
-        help="Nothing earlier: 90s, 10m, 2h, 1d (ago), 03:15, yesterday, '2026-12-22 03:15'.",
+        help="Show nothing before this time: 90s, 10m, 2h, 1d (ago), 03:15, yesterday, '2026-12-22 03:15'.",
     )
-    end = click.option("--until", type=When(), metavar="WHEN", help="Nothing later; in the same forms.")
+    end = click.option(
+        "--until", type=When(), metavar="WHEN", help="Show nothing after this time. Same formats as --since."
+    )
     return begin(end(with_period))

@@ -35,8 +35,8 @@ ANSWERS = {
     "`quaestor init -- python server.py {Port}` writes a configuration, and `quaestor cluster` runs it": (
         "run serve new create generate ecosystem setup"
     ),
-    "`quaestor down` ends the cluster": "exit quit halt poweroff leave kill-server teardown",
-    "`quaestor stop MEMBER` stops a member, and `quaestor down` ends the cluster": (
+    "`quaestor down` stops the cluster": "exit quit halt poweroff leave kill-server teardown",
+    "`quaestor stop MEMBER` stops a member, and `quaestor down` stops the cluster": (
         "kill end terminate destroy abort term close"
     ),
     "change the configuration file: the cluster follows it, and `quaestor apply` waits for that": (
@@ -44,7 +44,7 @@ ANSWERS = {
         "set-property daemon-reload daemon-reexec reloadconfig refresh rename options globaloptions "
         "set-environment unset-environment import-environment env show-environment environment"
     ),
-    "`quaestor rollback` brings a former configuration back, and `quaestor history` lists them": (
+    "`quaestor rollback` restores a previous configuration, and `quaestor history` lists them": (
         "revert undo revisions"
     ),
     "`quaestor start MEMBER` starts a member, or puts a drained one back": (
@@ -71,10 +71,10 @@ ANSWERS = {
     "`quaestor top` watches the members": (
         "monitor monit imonit sysmonit stats dstats htop profile metrics profile:mem profile:cpu"
     ),
-    "`quaestor api --page` prints a link to the page, and `quaestor top` watches the members in a terminal": (
+    "`quaestor api --page` prints a link to the web page, and `quaestor top` watches the members in a terminal": (
         "dashboard dash page web webui ui gui browser"
     ),
-    "`quaestor status -w` goes on showing the members, and `quaestor events -f` each change": "watch follow listen",
+    "`quaestor status -w` keeps showing the members, and `quaestor events -f` each change": "watch follow listen",
     "`quaestor logs MEMBER` shows the output of a member": "log output less maintail stdout stderr head",
     "logs are rotated without a command: `logMaxMegabytes` sets their size": (
         "clear flush logrotate reloadlogs reloadlogssilently rotate clean prune truncate"
@@ -86,7 +86,7 @@ ANSWERS = {
     "`quaestor status` shows which members fail, why, and what to do": (
         "failed failing failures failure errors error problems problem issues is-failed wrong"
     ),
-    "`quaestor wait MEMBER --timeout 0` ends with 0 if the member serves": (
+    "`quaestor wait MEMBER --timeout 0` exits with 0 if the member serves": (
         "is-active is-running is-system-running ready"
     ),
     "`quaestor health HOST:PORT` asks a server whether it serves": "healthcheck health-check ping probe alive rtt",
@@ -115,7 +115,7 @@ ANSWERS = {
         "checkpoint context plugin stack swarm trust secret package"
     ),
     "the registry is in etcd, and `etcdctl` reads its keys": "kv put snapshot",
-    "there is no login: commands find the clusters of your user on this machine": "login logout auth acl open",
+    "commands need no authentication: they find your user's clusters on this machine": "login logout auth acl open",
 }
 """What to type, and the words of other tools for it."""
 
@@ -148,7 +148,7 @@ _SURPLUS = {
     "schema": "--file names the kind of file",
     **dict.fromkeys(
         ("cluster", "load-balancer", "check", "plan", "doctor", "install-service", "chaos"),
-        "-c names the folder of the configuration",
+        "-c names the configuration directory",
     ),
 }
 """What to type if a command got an argument, and takes none."""

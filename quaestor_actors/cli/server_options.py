@@ -124,15 +124,15 @@ def server_options(command: Callable[..., Any]) -> Callable[..., Any]:
             default=5.0,
             show_default=True,
             metavar="S",
-            help="Seconds within which the server must answer.",
+            help="Seconds to wait for the server's answer.",
         ),
         click.option(
             "--server-name", metavar="NAME", help="Name in the server's certificate. Default: HOST. Implies --tls."
         ),
-        _file("--client-key", "PEM: private key of the client certificate."),
-        _file("--client-certificate", "PEM: certificate for the server; may hold the key, too."),
-        _file("--ca-certificate", "PEM: authorities to trust. Default: the system's."),
-        click.option("--tls", "use_tls", is_flag=True, help="The server speaks TLS."),
+        _file("--client-key", "PEM file with the client's private key."),
+        _file("--client-certificate", "PEM file with the client certificate. It may also hold the key."),
+        _file("--ca-certificate", "PEM file with the CA certificates to trust. Default: the system's."),
+        click.option("--tls", "use_tls", is_flag=True, help="Connect with TLS."),
     ):
         optioned = option(optioned)
     return optioned

@@ -415,7 +415,7 @@ class Membership:
                     return connect(self._folder)
                 except PermissionError as error:
                     raise JoinError(
-                        f"cannot use {self._folder}: {error}; QUAESTOR_PEERS_DIR names another folder"
+                        f"cannot use {self._folder}: {error}; QUAESTOR_PEERS_DIR names another directory"
                     ) from error
                 except (FileNotFoundError, ConnectionRefusedError, NotADirectoryError) as error:
                     if time.monotonic() > end:

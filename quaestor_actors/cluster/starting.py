@@ -66,7 +66,7 @@ class Starter:
             # If there is a daemon, it still has the other end for a moment.
             reason = process.stderr.read().strip().removeprefix("quaestor: ") if code else ""
         if code:
-            raise JoinError(reason or f"the peers daemon ended with code {code}")
+            raise JoinError(reason or f"the peers daemon exited with code {code}")
 
     def _take_lock(self) -> bool:
         """Return whether no other member is about to start the daemon."""

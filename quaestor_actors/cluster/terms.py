@@ -178,7 +178,7 @@ class Terms:
     def _exit(self) -> None:
         text = (
             f"quaestor: the work of the leader of {self._group} did not end with its term, and another member may lead "
-            f"now: this process ends with code {OVERRUN_CODE}\n"
+            f"now: this process exits with code {OVERRUN_CODE}\n"
         )
         poller = select.poll()
         poller.register(_STDERR, select.POLLOUT)

@@ -197,7 +197,7 @@ def _try_out(spec: ActorSpec, place: Place, report: Report) -> tuple[str, ...]:
     try:
         answer = json.loads(trial.stdout or b"")
     except ValueError:
-        report.fault(place, f"the process ended with code {trial.returncode} while it imported {spec.class_name}")
+        report.fault(place, f"the process exited with code {trial.returncode} while it imported {spec.class_name}")
         return ()
     if answer.get("mayPass"):
         report.lack(place, answer["problem"])

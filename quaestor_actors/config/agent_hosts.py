@@ -86,7 +86,7 @@ def _floating(agent: AgentSection, hosts: Hosts, *, has_etcd: bool, report: Repo
             "contradicts floating, whose count is the number of members; remove this",
         )
     if "clusterShutdownAction" in section.entries and section.keys.cluster_shutdown_action != ShutdownAction.KILL:
-        message = "a floating agent always ends with the cluster, so that another host can run it; remove this"
+        message = "a floating agent always stops with the cluster, so that another host can run it; remove this"
         report.fault(section.entries["clusterShutdownAction"].key, message)
     if agent.is_builtin_balancer:
         report.fault(entry.key, f"the built-in {LOAD_BALANCER} cannot float; pin it with hosts, or remove this")

@@ -229,7 +229,7 @@ def _check_mutual_tls(section: Section[LoadBalancerKeys], report: Report) -> Non
     if "certificate" not in section.entries and "privateKeyFile" not in section.entries:
         report.fault(section.place_of("enforceMutualTls"), "needs certificate and privateKeyFile; name both")
     elif section.keys.ca_certificate_file is None and "caCertificateFile" not in section.broken:
-        message = "without caCertificateFile every client with a certificate of any public authority may connect"
+        message = "without caCertificateFile every client with a certificate from any public CA may connect"
         report.warn(section.place_of("enforceMutualTls"), message)
 
 
@@ -258,7 +258,7 @@ def _check_ranking(section: Section[LoadBalancerKeys], report: Report) -> None:
     why = (
         output[-1]
         if trial.returncode in {1, _NO_MODULE} and output
-        else f"the process ended with code {trial.returncode} while it imported the ranking"
+        else f"the process exited with code {trial.returncode} while it imported the ranking"
     )
     if trial.returncode == _NO_MODULE:
         # The balancer ranks by least_loaded until its next start.

@@ -68,9 +68,9 @@ def _patterns(entry: KeyEntry, report: Report) -> Iterator[tuple[Place, str]]:
         if not isinstance(item, yaml.ScalarNode) or is_null(item) or not item.value.strip():
             report.fault(place, f"expected a path or a pattern such as conf.d/*.yml, found {described(item)}")
         elif "**" in item.value:
-            report.fault(place, "** is not supported; name each level of folders, as in services/*/agent.yml")
+            report.fault(place, "** is not supported; name each level of directories, as in services/*/agent.yml")
         elif item.value.startswith("~"):
-            report.fault(place, "~ only means the home folder in a shell; write the path in full")
+            report.fault(place, "~ only means the home directory in a shell; write the path in full")
         else:
             yield place, item.value
 

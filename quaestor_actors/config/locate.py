@@ -80,7 +80,7 @@ def find_config_directory(explicit: Path | None, file_name: str, *, cwd: Path, d
             searched = searched[: searched.index(folder) + 1]
             break
     places = " or ".join(str(folder) for folder in searched)
-    remedy = f"rename {alike[0]} to that" if alike else "name its folder with --configDir"
+    remedy = f"rename {alike[0]} to that" if alike else "name its directory with --configDir"
     raise _error(file_name, f"not found in {places}; {remedy}")
 
 
@@ -115,7 +115,7 @@ def _folders(explicit: Path | None, cwd: Path, defaults: Path | None) -> list[Pa
 def _folder_of(file: Path, file_name: str) -> Path:
     """Return the folder of a file that the user named, if that folder's configuration is this file."""
     if not _is_spelling(file.name, file_name) and not _is_spelling(file.name, FILE_OF_BOTH):
-        remedy = "rename it to" if _is_alike(file.name, file_name) else "name the folder that contains"
+        remedy = "rename it to" if _is_alike(file.name, file_name) else "name the directory that contains"
         raise _error(str(file), f"is not read; {remedy} {file_name}")
     counts = leading_file(file.parent, file_name)
     if not counts.samefile(file):

@@ -256,7 +256,7 @@ def _data_directory(
     section, keys = agent.section, agent.section.keys
     if keys.data_directory is None:
         if keys.user is not None and not section.broken & {"user", "dataDirectory"}:
-            message = f"needs dataDirectory, a folder that {keys.user} can write"
+            message = f"needs dataDirectory, a directory that {keys.user} can write"
             report.fault(section.place_of("user"), message)
         place, state = agent.type_place, _state_directory(environ)
         if state is None:
@@ -288,7 +288,7 @@ def _check_writable(path: Path, *, place: Place, report: Report) -> None:
     # os.path.lexists, because Path.exists raises if a folder may not be entered.
     nearest = next(each for each in (path, *path.parents) if os.path.lexists(each))
     if not is_folder(nearest):
-        report.lack(place, f"{nearest} is not a folder, and etcd needs {path}; name another dataDirectory")
+        report.lack(place, f"{nearest} is not a directory, and etcd needs {path}; name another dataDirectory")
     elif not os.access(nearest, os.W_OK | os.X_OK):
         message = f"this user cannot write {nearest}, and etcd needs {path}; name another dataDirectory"
         report.lack(place, message)

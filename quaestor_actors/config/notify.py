@@ -140,7 +140,7 @@ def _mail(section: Section[NotifyKeys], report: Report) -> MailSpec | None:
             report.fault(inner.place.named(inner.path_of(key)), f"missing; write {what}")
     keys = inner.keys
     if bool(keys.user) != bool(keys.password) and not inner.broken & {"user", "password"}:
-        report.fault(inner.place_of("user" if keys.user else "password"), "a login needs both user and password")
+        report.fault(inner.place_of("user" if keys.user else "password"), "authentication needs both user and password")
     return MailSpec(
         host=keys.host or "",
         port=keys.port,

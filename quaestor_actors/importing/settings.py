@@ -153,7 +153,7 @@ class Settings:
         def parse_now(text: str) -> T | None:
             now = settled(text).strip()
             if has_marks(text):
-                self.note(name, "comes from a variable; the import took its present value")
+                self.note(name, "comes from a variable; the import took its current value")
             return parse(now) if now else None
 
         value = self.parsed(name, parse_now)

@@ -28,19 +28,19 @@ def main() -> int:
     """Start the daemon in the background, unless one runs; return the exit code."""
     parser = argparse.ArgumentParser(
         prog="python -m quaestor_actors.peers",
-        description="Start the peers daemon of this user, unless it runs. Services that join a group do so themselves.",
+        description="Start this user's peers daemon if it is not running. A service starts it when it joins a group.",
     )
     parser.add_argument(
         "--idle",
         type=float,
         default=IDLE_S,
         metavar="SECONDS",
-        help="end so long after the last member has left (default: %(default)g; `inf`: never)",
+        help="exit this many seconds after the last member leaves (default: %(default)g; `inf`: never)",
     )
     parser.add_argument(
         "--etcd",
         action="store_true",
-        help="also start the etcd for groups on this machine at once, and not with the first member that needs it",
+        help="start the etcd for this machine's groups now (default: when the first member needs it)",
     )
     options = parser.parse_args()
     if os.environ.keys() & SERVICE_VARIABLES:
@@ -102,7 +102,7 @@ def _fail(reason: str) -> int:
 def _fail_on_disk(error: OSError) -> int:
     folder = folder_of(os.environ)
     reason = fault_of(Path(folder)) or f"{folder}: {error.strerror}"
-    return _fail(f"{reason}; {FOLDER_VARIABLE} names another folder")
+    return _fail(f"{reason}; {FOLDER_VARIABLE} names another directory")
 
 
 def _prepare_process() -> None:

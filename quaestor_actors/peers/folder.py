@@ -85,7 +85,7 @@ def lock_folder(path: Path) -> DaemonFolder | None:
             # The folder was removed under another daemon, whose members may lead for some seconds more.
             lock.close()
         if time.monotonic() > end:
-            raise OperationError(f"another peers daemon has the folder {path}, and does not answer")
+            raise OperationError(f"another peers daemon holds the directory {path}, and does not answer")
         time.sleep(LOOK_S)
 
 

@@ -116,7 +116,7 @@ async def _way_in(data: HostData, plan: HostPlan, link: Link, *, is_void: bool) 
         next_ = next_step(plan.address, own, hosts, reports)
         match next_.step:
             case Step.GO_ON_ALONE:
-                _say("goes on without the other members, as an operator has said that their data are lost")
+                _say("continues without the other members, because an operator has declared their data lost")
                 return ("--force-new-cluster",)
             case Step.GO_ON | Step.FOUND:
                 if next_.founders:
@@ -129,7 +129,7 @@ async def _way_in(data: HostData, plan: HostPlan, link: Link, *, is_void: bool) 
                     f"--initial-cluster-token={token}",
                 )
             case Step.MOVE_ASIDE:
-                _say(f"begins anew as another member; its former data are in {data.move_aside()}")
+                _say(f"starts again as a new member; its previous data is in {data.move_aside()}")
                 is_void = False
             case Step.WAIT:
                 await _wait(data, next_.why)

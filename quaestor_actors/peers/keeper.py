@@ -61,7 +61,7 @@ def keep_running(
                 etcd = None
         if (code := os.waitstatus_to_exitcode(ended[1])) == 0:
             return 0
-        log.error("the peers daemon has ended with code %d, and starts again", code)
+        log.error("the peers daemon has exited with code %d, and starts again", code)
         pause_s = PAUSE_S if time.monotonic() > began_at + SETTLED_S else min(2 * pause_s, MOST_PAUSE_S)
         time.sleep(pause_s)
         if etcd is None and Path(ALONE_NAME).exists():

@@ -174,7 +174,7 @@ class Link:
             answer = await self._handlers[question["name"]]({**question["message"], "until": question["until"]})
         except Exception as error:  # noqa: BLE001 - it is logged, and the other host gets it
             # The other host may have another version.
-            self._log.exception("a question of another host has failed")
+            self._log.exception("a request from another host has failed")
             answer = {"kind": "input", "reason": f"the other host cannot answer: {error!r}"}
         writer.send({"number": question["number"], "answer": answer})
 

@@ -149,7 +149,7 @@ def test__foreign_process_that_serves_on_the_port__is_adopted_and_never_signalle
     tree.settle()
     shown = tree.shown("Worker/1")
     assert (shown.state, shown.pid) == ("serving", stranger.pid)
-    assert shown.reason.startswith(f"port 5001 is taken by pid {stranger.pid} (other); it serves, and is taken over; ")
+    assert shown.reason.startswith(f"port 5001 is taken by pid {stranger.pid} (other); it serves, and is adopted; ")
     tree.stop()
     assert tree.has_stopped
     assert stranger.is_alive

@@ -157,7 +157,7 @@ def test__finish__is_followed_as_the_restart_type_says(start: Start, restart: Re
 
 def test__missing_class__is_explained(start: Start) -> None:
     tree = start(actors=(replace(ECHO, class_name="gone_of_a_test:T"),))
-    reason = "there is no module gone_of_a_test; install it beside quaestor-actors, or name its folder in PYTHONPATH"
+    reason = "there is no module gone_of_a_test; install it beside quaestor-actors, or add its directory to PYTHONPATH"
     assert shown(tree).reason.startswith(reason)
 
 

@@ -131,7 +131,7 @@ def test__unknown_name__lists_the_known_ones(write: Write) -> None:
 
 def test__no_such_module_or_class__names_the_remedy(write: Write) -> None:
     name = write(BY_PORT)
-    remedy = "install it beside quaestor-actors, or name its folder in PYTHONPATH"
+    remedy = "install it beside quaestor-actors, or add its directory to PYTHONPATH"
     assert complaint("gone_of_a_test:ByPort") == f"there is no module gone_of_a_test; {remedy}"
     assert complaint("gone_of_a_test.inner:ByPort") == f"there is no module gone_of_a_test; {remedy}"
     assert complaint(f"{name}:ByPart") == f"{name} has no ByPart (did you mean ByPort?)"

@@ -99,11 +99,11 @@ SAID = {
     Code.UNIMPLEMENTED: (Health.NOT_SERVING, "the server does not implement grpc.health.v1.Health"),
     Code.UNAUTHENTICATED: (
         Health.NOT_SERVING,
-        "the server requires a login for grpc.health.v1.Health: UNAUTHENTICATED: not now",
+        "the server requires authentication for grpc.health.v1.Health: UNAUTHENTICATED: not now",
     ),
     Code.PERMISSION_DENIED: (
         Health.NOT_SERVING,
-        "the server requires a login for grpc.health.v1.Health: PERMISSION_DENIED: not now",
+        "the server requires authentication for grpc.health.v1.Health: PERMISSION_DENIED: not now",
     ),
 }
 

@@ -168,7 +168,7 @@ def test__rotate__no_space__raises_and_changes_nothing(log: Path, monkeypatch: p
     rotated(log, 1).write_text("older")
     monkeypatch.setattr(os, "sendfile", no_space)
     with pytest.raises(
-        LogRotationError, match=r"cannot rotate .*Worker-1\.log: No space left on device; give"
+        LogRotationError, match=r"cannot rotate .*Worker-1\.log: No space left on device; free some space"
     ) as caught:
         rotation.rotate(log, max_bytes=1, files=2)
     assert caught.value.path == log

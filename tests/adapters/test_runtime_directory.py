@@ -60,7 +60,7 @@ def test__file_system_without_locks__is_not_taken_for_a_running_cluster(
         raise OSError(errno.ENOLCK, os.strerror(errno.ENOLCK))
 
     monkeypatch.setattr(fcntl, "lockf", has_none)
-    with pytest.raises(OperationError, match="No locks available; name a folder on a local disk"):
+    with pytest.raises(OperationError, match="No locks available; name a directory on a local disk"):
         LauncherLock(tmp_path, "demo")
 
 

@@ -35,7 +35,7 @@ def test__everything_there__nothing_is_lacking(tmp_path: Path) -> None:
         ({"executable": "/etc/passwd/run"}, "there is no program /etc/passwd/run"),
         ({"executable": "/etc/passwd"}, "/etc/passwd is not executable"),
         ({"executable": "/etc"}, "the program /etc cannot be used: Is a directory"),
-        ({"working_directory": "/mnt/late"}, "there is no folder /mnt/late"),
+        ({"working_directory": "/mnt/late"}, "there is no directory /mnt/late"),
         ({"user": "no-such-user"}, "there is no user 'no-such-user' on this machine; "),
         ({"host_name": "203.0.113.9"}, "no port is available on 203.0.113.9: Cannot assign requested address"),
     ],

@@ -75,5 +75,5 @@ async def test__version_with_known_faults__is_logged_once_and_used(
                     await store.put(f"key/{number}", "")
                     assert (await next_batch(watch)).events
     (warning,) = (record for record in caplog.records if record.levelno == logging.WARNING)
-    assert warning.getMessage().startswith(f"{cluster.nodes[0].address}: etcd 3.5.1 has known faults: ")
+    assert warning.getMessage().startswith(f"{cluster.nodes[0].address}: etcd 3.5.1 has known bugs: ")
     assert "Remedy: run etcd 3.5.13 or later" in warning.getMessage()

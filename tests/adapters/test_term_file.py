@@ -51,9 +51,9 @@ def test__floating_members__stop_the_margin_before_the_end_of_the_term() -> None
 
 def test__start__is_refused_without_the_grant_and_when_the_term_is_over(tmp_path: Path) -> None:
     file = TermFile(tmp_path)
-    assert file.refusal(CRON, 7, now=0.0) == "this host may not run it at present"
+    assert file.refusal(CRON, 7, now=0.0) == "this host may not run it now"
     file.save(HELD)
     assert file.refusal(CRON, 7, now=98.9) is None
-    assert file.refusal(CRON, 6, now=98.9) == "this host may not run it at present"
-    assert file.refusal(Slot("Cron", 2), 7, now=98.9) == "this host may not run it at present"
+    assert file.refusal(CRON, 6, now=98.9) == "this host may not run it now"
+    assert file.refusal(Slot("Cron", 2), 7, now=98.9) == "this host may not run it now"
     assert file.refusal(CRON, 7, now=99.0) == ("this host may not run it any more: its lease could not be kept alive")

@@ -105,7 +105,7 @@ def test__without_wait__the_answer_comes_before_the_end(api: ApiClient) -> None:
 def test__time_is_over__the_answer_says_what_it_waits_for(api: ApiClient) -> None:
     document = changed(api.post("/v1/stop", select="Stubborn", wait=0.05), 417)
     assert document["progress"] == "open"
-    assert document["error"].startswith("after 0.05 s stop Stubborn is not done, and goes on:\n  Stubborn/1: ")
+    assert document["error"].startswith("after 0.05 s stop Stubborn is not done, and continues:\n  Stubborn/1: ")
 
 
 def test__member_that_cannot_start__is_a_failure_with_the_reason(cluster: Cluster, api: ApiClient) -> None:

@@ -69,7 +69,7 @@ def test__apply__without_a_terminal__needs_a_yes(third_member: CommandedTree, mo
     monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
     answer = quaestor("apply")
     assert answer.code == 2
-    assert "say --yes" in answer.err
+    assert "add --yes" in answer.err
     assert len(third_member.tree.states) == 2
 
 

@@ -76,7 +76,7 @@ def test__cluster_that_ends_meanwhile__is_not_waited_for_until_the_time_is_over(
 
     commanded.happens = [end]
     began = tree.clock.now()
-    with pytest.raises(NotRunningError, match="has just ended"):
+    with pytest.raises(NotRunningError, match="has just stopped"):
         ask_root(directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply, timeout_s=30.0)
     assert tree.clock.now() - began <= 2 * ANSWER_TIMEOUT_S
 

@@ -30,7 +30,7 @@ CALM = AgentView(agent="Worker", phase="running", reason="", waits_for=())
 CHANGING = replace(CALM, affected=4, changed=1, to_replace=("Worker/2", "Worker/3", "Worker/4"))
 FAULTS = ("conf.yml:3:1: agentz: unknown key", "conf.yml:9:1: another one")
 REFUSED = (
-    "the changed configuration cannot be used, and the former one stays in force: conf.yml:3:1: agentz: unknown key; "
+    "the changed configuration cannot be used, and the previous one stays in force: conf.yml:3:1: agentz: unknown key; "
     "`quaestor check` names 1 more"
 )
 

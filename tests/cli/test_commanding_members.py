@@ -103,7 +103,7 @@ def test__time_is_over__124_and_the_blockers_and_the_cluster_goes_on(run: Run) -
     before, began = tree.pids, tree.clock.now()
     answer = quaestor("restart", "Worker/1")
     assert (answer.code, answer.out) == (124, "")
-    assert "quaestor: after 60 s restart Worker/1 is not done, and goes on:\n  Worker/1: draining: " in answer.err
+    assert "quaestor: after 60 s restart Worker/1 is not done, and continues:\n  Worker/1: draining: " in answer.err
     assert tree.clock.now() == began + 60.0
     tree.pass_time(60.0)
     assert tree.pids["Worker/1"] != before["Worker/1"]
@@ -124,7 +124,7 @@ def test__ctrl_c__ends_the_command_and_the_cluster_goes_on(run: Run) -> None:
     commanded.happens = [lambda: None, lambda: None, lambda: signal.raise_signal(signal.SIGINT)]
     answer = quaestor("restart", "Worker/1")
     assert answer.code == 130
-    assert "no longer watching; the cluster goes on with restart Worker/1" in answer.err
+    assert "no longer watching; the cluster continues with restart Worker/1" in answer.err
     tree.pass_time(71.0)
     assert tree.pids["Worker/1"] != before["Worker/1"]
 

@@ -193,9 +193,9 @@ def output_after_reader_crash(crash: str) -> list[dict[str, Any]]:
 def test__crash_of_the_configuration_reader__is_json_too() -> None:
     crash, consequence = output_after_reader_crash("raise ValueError('no way')")
     assert (crash["level"], crash["message"]) == ("critical", "ValueError: no way")
-    assert consequence["message"].endswith("the configuration's reader ended with code 1 and no answer")
+    assert consequence["message"].endswith("the configuration's reader exited with code 1 and no answer")
 
 
 def test__interrupted_reader__only_its_parent_reports_it() -> None:
     (consequence,) = output_after_reader_crash("os.kill(os.getpid(), signal.SIGINT); signal.pause()")
-    assert consequence["message"].endswith("ended with code -2 and no answer")
+    assert consequence["message"].endswith("exited with code -2 and no answer")

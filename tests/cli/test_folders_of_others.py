@@ -53,7 +53,7 @@ def doctor(base: Path) -> str:
 def test__folder_of_all_clusters__names_its_owner(base: Path) -> None:
     base.chmod(0o700)
     assert as_nobody(status, base).startswith(f"cannot read {base}: Permission denied; ask as root, ")
-    assert "cannot read the folder of the clusters: Permission denied; ask as root, " in as_nobody(doctor, base)
+    assert "cannot read the runtime directory: Permission denied; ask as root, " in as_nobody(doctor, base)
 
 
 def test__folder_of_one_cluster__names_its_owner(base: Path) -> None:

@@ -55,7 +55,7 @@ def said(code: grpc.StatusCode, details: str | None, access: Access = PLAIN) -> 
                 "OPENSSL_internal:CERTIFICATE_VERIFY_FAILED: self signed certificate"
             ),
             TLS,
-            "its certificate is not trusted; trust its signer with --ca-certificate",
+            "its certificate is not trusted; name its CA certificate with --ca-certificate",
         ),
         (
             "last error: UNKNOWN: ipv4:127.0.0.1:1: Hostname Verification Check failed.",

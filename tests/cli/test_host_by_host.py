@@ -83,7 +83,7 @@ def test__a_host_fails__the_next_ones_do_not_change(world: World, result: str) -
     with pytest.raises(OperationError) as failed:
         world.apply()
     assert world.asked == ["a2", "a1"]
-    back = "`quaestor rollback --hosts a2` brings the former configuration back"
+    back = "`quaestor rollback --hosts a2` restores the previous configuration"
     assert str(failed.value) == f"a1 has failed: 8 failed\na3: not changed; a2: changed; {back}"
 
 
@@ -116,7 +116,7 @@ def test__no_verdict_in_time__the_command_ends_and_names_the_others(
     with pytest.raises(click.exceptions.Exit) as ended:
         world.apply(timeout_s=0.01)
     assert (ended.value.exit_code, world.asked) == (124, ["a2"])
-    assert "after 0.01 s a2 goes on with the change; a1, a3: not changed" in capsys.readouterr().err
+    assert "after 0.01 s a2 continues the change; a1, a3: not changed" in capsys.readouterr().err
 
 
 def test__another_configuration_comes_meanwhile__the_round_ends(world: World) -> None:

@@ -120,7 +120,7 @@ def test__other_folder__still_runs_in_the_current_one(folder: Path) -> None:
     assert (agent.executable, agent.working_directory) == (str(folder / "server"), str(folder))
     assert "executablePath: ../server" in (folder / "conf" / CLUSTER_FILE).read_text()
     answer = quaestor("init", "-c", "../far away", "./server", "{Port}")
-    assert answer.out == f"wrote ../far away/{CLUSTER_FILE}, in a new folder\n"
+    assert answer.out == f"wrote ../far away/{CLUSTER_FILE}, in a new directory\n"
     assert answer.err == "next: `quaestor cluster -c '../far away'` runs it, and `quaestor status` shows it\n"
     agent = first_agent(answer, folder.parent / "far away")
     assert (agent.executable, agent.working_directory) == (str(folder / "server"), str(folder))

@@ -82,7 +82,7 @@ def test__stop__on_a_terminal__names_the_blocker_and_how_to_hurry(monkeypatch: p
     soon, late = (member(number, "stopping", deadline=time.time() + 100 * number) for number in (1, 2))
     text = stopping(TerminalText(), soon, late, member(3, "stopped"), member(4))
     line, rest = text.removeprefix("\r\x1b[K").split("\r\x1b[K")
-    assert line.startswith("waiting for Worker/2 and 1 more; Ctrl+C again ends members at once; killed in 3m")
+    assert line.startswith("waiting for Worker/2 and 1 more; Ctrl+C again kills members at once; killed in 3m")
     assert rest.endswith("demo         stopped\n")
 
 

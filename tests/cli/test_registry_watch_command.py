@@ -77,7 +77,7 @@ def test__no_cluster_and_no_configuration__exits_4_and_suggests_both(unconfigure
     answer = unconfigured.run("registry", "list")
     assert answer.returncode == 4
     assert answer.stderr.endswith(
-        "start one with: quaestor cluster, or name the folder of a configuration with an etcd: -c DIR\n"
+        "start one with: quaestor cluster, or name the directory of a configuration with an etcd: -c DIR\n"
     )
 
 
@@ -131,7 +131,7 @@ def test__cluster_with_a_store__shows_its_view_and_suggests_the_store(unconfigur
         assert f"`-c DIR` asks etcd at {etcd.nodes[0].address} itself" in answer.stderr
         refused = unconfigured.run("registry", "remove", A)
         assert refused.returncode == 5
-        assert "name the folder of its configuration with -c" in refused.stderr
+        assert "name its configuration directory with -c" in refused.stderr
         assert unconfigured.status()["registry"]["state"] == "following"
         assert "members serving, registry in etcd\n" in unconfigured.run("status").stdout + "\n"
     finally:

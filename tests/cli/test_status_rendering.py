@@ -50,7 +50,7 @@ def test__status__without_members_and_launcher() -> None:
     )
     assert status_text(empty) == (
         "cluster demo: 0/0 members serving\n"
-        "its launcher was killed; everything runs on, and `quaestor cluster` takes over"
+        "its launcher was killed; everything keeps running, and `quaestor cluster` adopts the members"
     )
 
 

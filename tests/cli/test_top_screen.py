@@ -136,10 +136,10 @@ def test__cause__fits_80_columns_and_the_rest_is_below() -> None:
 
 def test__last_line__names_the_keys_at_each_width() -> None:
     assert last_line(TopState(), 80) == (
-        "↑↓ select  enter log  e why  r restart  s stop  a start  d drain  ? help  q end"
+        "↑↓ select  enter log  e why  r restart  s stop  a start  d drain  ? help  q quit"
     )
-    assert last_line(TopState(), 40) == "enter log  r restart  ? help  q end"
-    assert last_line(TopState(), 12) == "? help  q e…"
+    assert last_line(TopState(), 40) == "enter log  r restart  ? help  q quit"
+    assert last_line(TopState(), 12) == "? help  q q…"
 
 
 def test__what_to_do__is_on_the_first_screen_of_an_explanation() -> None:

@@ -82,13 +82,16 @@ def test__member_that_is_well_or_ended_on_purpose__is_no_trouble(state: str, fie
 
 
 def test__missing_folder__keeps_a_member_from_its_start() -> None:
-    lacking = replace(WORKER, reason="there is no folder /srv/shop")
-    pending = member(1, "pending", reason="there is no folder /srv/shop; waiting until this changes")
+    lacking = replace(WORKER, reason="there is no directory /srv/shop")
+    pending = member(1, "pending", reason="there is no directory /srv/shop; waiting until this changes")
     assert shown(pending, agent=lacking, width=None) == [
         "",
         f"Worker/1 cannot start since {AT}",
-        "  why         there is no folder /srv/shop",
-        "  what to do  create or mount that folder, or correct `workingDirectory` of Worker; it then starts by itself",
+        "  why         there is no directory /srv/shop",
+        (
+            "  what to do  create or mount that directory, or correct `workingDirectory` of Worker; "
+            "it then starts by itself"
+        ),
         "  more        quaestor explain Worker/1",
     ]
     assert troubles_of([member(1, "pending", reason="it is not its turn")], [lacking]) == []
@@ -163,6 +166,13 @@ def test__advice__after_a_failure_that_is_over__has_the_remedy_and_the_log() -> 
 )
 def test__remedy__fits_the_reason(reason: str, part: str) -> None:
     assert part in remedy(reason, "Worker")
+
+
+@pytest.mark.parametrize("word", ["directory", "folder"])
+def test__remedy__is_the_same_for_the_wording_of_an_earlier_version(word: str) -> None:
+    # Event files, state files and hosts of earlier versions say "folder".
+    found = remedy(f"there is no {word} /srv/shop; waiting until this changes", "Worker")
+    assert found.startswith("create or mount that directory, or correct `workingDirectory` of Worker")
 
 
 @pytest.mark.parametrize(

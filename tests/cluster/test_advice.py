@@ -56,7 +56,7 @@ def test__advice__names_the_cluster_and_quotes_names(cluster: Cluster, tmp_path:
     cluster.launcher.wait()
     # The advised command takes the cluster over.
     cluster.start_launcher(*advised(cluster.run("status").stdout))
-    cluster.wait_for_output("taking over from a launcher that was killed")
+    cluster.wait_for_output("adopting the members of a launcher that was killed")
     assert cluster.stop() == 0
-    ended = cluster.run(*advised(cluster.output.partition("takes it over")[2]))
+    ended = cluster.run(*advised(cluster.output.partition("adopts it")[2]))
     assert (ended.returncode, ended.stdout) == (0, "down Kept/1: stopped\n")

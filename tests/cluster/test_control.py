@@ -72,7 +72,7 @@ def test__drain__of_a_busy_member__waits_until_the_deadline(cluster: Cluster) ->
     late = cluster.run("drain", "Worker/1", "--timeout", "0.5")
     assert (late.returncode, late.stdout) == (124, "")
     assert late.stderr.splitlines()[-2:] == [
-        "quaestor: after 0.5 s drain Worker/1 is not done, and goes on:",
+        "quaestor: after 0.5 s drain Worker/1 is not done, and continues:",
         "  Worker/1: drained: drained by hand",
     ]
 
@@ -87,7 +87,7 @@ def test__ctrl_c__ends_only_the_command(cluster: Cluster) -> None:
             "who holds it up",
         )
         assert watching.press_ctrl_c() == 130
-        assert "no longer watching; the cluster goes on with drain Worker/1: `quaestor status`" in watching.written
+        assert "no longer watching; the cluster continues with drain Worker/1: `quaestor status`" in watching.written
     assert cluster.member("Worker/1")["state"] == "drained"
 
 
@@ -167,4 +167,4 @@ def test__cluster_is_killed__the_command_ends_at_last(cluster: Cluster) -> None:
     cluster.launcher.wait()
     os.kill(actors, signal.SIGKILL)
     _, told = waiting.communicate(timeout=60)
-    assert (waiting.returncode, "the cluster 'test' has ended, and drain Worker/1 with it" in told) == (4, True), told
+    assert (waiting.returncode, "the cluster 'test' has stopped, and drain Worker/1 with it" in told) == (4, True), told

@@ -55,7 +55,7 @@ def assert_old(found: dict[str, dict[str, Any]]) -> None:
     """Check that the only finding is the old version of the tests' etcd."""
     assert set(found) == {"etcd"}
     assert found["etcd"]["severity"] == "warning"
-    assert found["etcd"]["what"].startswith("etcd 3.5.1 has known faults: ")
+    assert found["etcd"]["what"].startswith("etcd 3.5.1 has known bugs: ")
     assert "etcd 3.5.13 or later" in found["etcd"]["remedy"]
 
 
@@ -289,9 +289,9 @@ def test__agent_removed_after_the_launcher_was_killed__its_members_are_found(clu
     cluster.launcher.wait()
     cluster.write(agents.format("Kept"))
     cluster.launch()
-    assert f"Gone/1 runs on, and its agent is no longer configured; to end it: kill -- -{pid}" in cluster.output
+    assert f"Gone/1 keeps running, but its agent is no longer configured; to stop it: kill -- -{pid}" in cluster.output
     found = findings(cluster)
-    assert found["orphans"]["what"].startswith("Gone/1 runs on without a supervisor")
+    assert found["orphans"]["what"].startswith("Gone/1 is running without a supervisor")
     assert f"kill -- -{pid}" in found["orphans"]["remedy"]
     os.kill(pid, signal.SIGTERM)
     wait_until(lambda: "orphans" not in findings(cluster), TIMEOUT_S, "nothing to be left")

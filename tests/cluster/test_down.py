@@ -97,10 +97,10 @@ def test__second_command__and_a_signal__do_not_hurry_the_members(cluster: Cluste
         late = cluster.run("down", "--timeout", "0.5")
         assert (late.returncode, late.stdout) == (124, "")
         assert "waiting for Slow/1" in late.stderr
-        assert "test goes on ending, and `quaestor down` waits for it again" in late.stderr
+        assert "test continues to stop, and `quaestor down` waits for it again" in late.stderr
     assert cluster.launcher is not None
     cluster.launcher.terminate()
-    cluster.wait_for_output("SIGTERM: stopping already; the next signal ends members at once")
+    cluster.wait_for_output("SIGTERM: stopping already; the next signal kills members at once")
     go.touch()
     assert (cluster.wait_for_end(), done.exists()) == (0, True)
 
@@ -134,7 +134,7 @@ def test__members_of_an_ended_cluster__end_as_their_agents_say__and_the_next_one
     before = pids(cluster)
     plain = cluster.run("down")
     assert (plain.returncode, plain.stdout) == (0, "down test: stopped\n")
-    assert f"2 members run on: Data/1 (pid {before['Data/1']}), User/1 (pid {before['User/1']})" in plain.stderr
+    assert f"2 members keep running: Data/1 (pid {before['Data/1']}), User/1 (pid {before['User/1']})" in plain.stderr
     ended = cluster.run("down", "--members")
     assert (ended.returncode, ended.stdout) == (0, "down Data/1: stopped\ndown User/1: stopped\n")
     assert said.read_text() == "set\nuser\ndata\n"
@@ -156,7 +156,7 @@ def test__killed_launcher__killed_tree(cluster: Cluster) -> None:
     cluster.write(f"{agents}    clusterShutdownAction: Kill\n")
     for is_whole_tree in (False, True):
         cluster.launch()
-        assert "taking over" not in cluster.output
+        assert "adopting the members" not in cluster.output
         if not is_whole_tree:
             # This holds until the end of the cluster, so not in the next one.
             assert cluster.run("scale", "Kept", "2").returncode == 0
@@ -169,12 +169,12 @@ def test__killed_launcher__killed_tree(cluster: Cluster) -> None:
             subprocess.run(["kill", "-9", str(admin)], check=True)
             wait_until(lambda system=system: not Path(f"/proc/{system}").exists(), what="the actors to end")
             assert cluster.run("down").returncode == 4
-            named = f"2 members run on: Ending/1 (pid {before['Ending/1']}), Kept/1 (pid {before['Kept/1']})"
+            named = f"2 members keep running: Ending/1 (pid {before['Ending/1']}), Kept/1 (pid {before['Kept/1']})"
             assert named in cluster.run("status").stderr
         else:
             ended = cluster.run("down")
             assert (ended.returncode, ended.stdout) == (0, "down test: stopped\n")
-            assert f"2 members run on: Kept/1 (pid {before['Kept/1']}), Kept/2 " in ended.stderr
+            assert f"2 members keep running: Kept/1 (pid {before['Kept/1']}), Kept/2 " in ended.stderr
         assert cluster.run("down", "--members").returncode == 0
         assert cluster.relatives() == []
 
@@ -194,8 +194,8 @@ def test__another_cluster_runs__status_names_left_members__and_down_wants_a_name
     other.launch()
     try:
         shown = cluster.run("status").stdout
-        assert f"cluster test has ended: 1 member runs on: Left/1 (pid {left});" in shown
-        assert "`quaestor down --members --cluster test` ends it" in shown
+        assert f"cluster test has stopped: 1 member keeps running: Left/1 (pid {left});" in shown
+        assert "`quaestor down --members --cluster test` stops it" in shown
         assert other.status()["without_cluster"] == [{"cluster": "test", "member": "Left/1", "pid": left}]
         cluster.launch()
         unnamed = cluster.run("down", "--members")
@@ -227,7 +227,10 @@ def test__one_of_several_hosts__ends_alone_and_says_so(tmp_path: Path) -> None:
         wait_until(lambda: hosts[0].states().get(hosts[1].host) == "joined", 60, "the other host")
         ended = hosts[0].run("down")
         assert (ended.returncode, ended.stdout) == (0, "down many: stopped\n"), ended.stderr
-        assert f"only {hosts[0].host} has ended; {hosts[1].host} goes on until `quaestor down` there" in ended.stderr
+        assert (
+            f"only {hosts[0].host} has stopped; {hosts[1].host} keeps running until `quaestor down` there"
+            in ended.stderr
+        )
         assert hosts[1].launcher is not None
         assert hosts[1].launcher.poll() is None
     finally:

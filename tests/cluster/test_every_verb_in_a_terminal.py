@@ -109,8 +109,8 @@ def test__every_verb__in_a_terminal(cluster: Cluster, window: Tmux, tmp_path: Pa
         before = cluster.status()
         for key, expected, command, seen in (
             ("C-c", 130, ("status", "-w"), "Worker/2"),
-            ("C-c", 130, ("top",), "q end"),
-            ("q", 0, ("top",), "q end"),
+            ("C-c", 130, ("top",), "q quit"),
+            ("q", 0, ("top",), "q quit"),
             ("C-c", 130, ("events", "-f", "Worker/1"), "serving"),
             ("C-c", 130, ("logs", "-f", "Worker/1"), "serves on"),
         ):

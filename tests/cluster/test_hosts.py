@@ -132,7 +132,7 @@ def test__ctrl_c__ends_the_command_and_the_hosts_go_on(three: list[HostCluster])
             watching.send_signal(signal.SIGINT)
             _, told = watching.communicate(timeout=PATIENCE_S)
             assert watching.returncode == 130
-            assert "no longer watching; the cluster goes on with restart Sleeper/2@a2" in told
+            assert "no longer watching; the cluster continues with restart Sleeper/2@a2" in told
         finally:
             watching.kill()
             os.kill(held, signal.SIGCONT)

@@ -50,4 +50,4 @@ def test__invalid_configuration__is_reported_in_json(cluster: Cluster) -> None:
     cluster.launch()
     cluster.configure(agent_extra="    processCuont: 1")
     wait_until(lambda: "processCuont" in cluster.output, 30.0, "the complaint")
-    assert any("everything goes on as before" in line["message"] for line in lines(cluster.output))
+    assert any("everything continues as before" in line["message"] for line in lines(cluster.output))

@@ -50,12 +50,12 @@ def test__disk_mounted_late_and_removed__affects_only_its_agent(cluster: Cluster
     cluster.launcher.kill()
     cluster.launcher.wait()
     cluster.launch()
-    assert "taking over from a launcher that was killed" in cluster.output
+    assert "adopting the members of a launcher that was killed" in cluster.output
     cluster.wait_for_member("Late/1", "serving")
     assert {each["member"]: each["pid"] for each in cluster.status()["members"]} == pids
 
     cluster.write(CONFIGURATION.replace("disk/run", "disk/rnu"))
-    cluster.wait_for_output("the configuration changed, and cannot be used; everything goes on as before")
+    cluster.wait_for_output("the configuration changed, and cannot be used; everything continues as before")
     refused = cluster.run("apply", "--yes")
     assert (refused.returncode, refused.stdout) == (2, "")
     assert "no such program" in refused.stderr

@@ -115,9 +115,9 @@ def test__killed_launcher__actors_run_on_and_the_next_launcher_takes_over(runnin
     running.launcher.kill()
     running.launcher.wait()
     assert pids(running) == before
-    assert "its launcher was killed; everything runs on" in running.run("status").stdout
+    assert "its launcher was killed; everything keeps running" in running.run("status").stdout
     running.launch()
-    assert "taking over from a launcher that was killed" in running.output
+    assert "adopting the members of a launcher that was killed" in running.output
     assert pids(running) == before
     assert running.stop() == 0
     wait_until(lambda: not any(map(is_alive, left)), what="all processes to end")

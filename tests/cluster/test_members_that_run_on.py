@@ -23,7 +23,7 @@ def test__members_that_run_on__are_named_with_a_command_that_ends_them(cluster: 
     cluster.launch()
     pids = {member["member"]: member["pid"] for member in cluster.status()["members"]}
     assert cluster.stop() == 0
-    named = f"2 members run on: Kept/1 (pid {pids['Kept/1']}), Kept/2 (pid {pids['Kept/2']})"
+    named = f"2 members keep running: Kept/1 (pid {pids['Kept/1']}), Kept/2 (pid {pids['Kept/2']})"
     assert f"stopped; {named}" in cluster.output
     status = cluster.run("status")
     assert (status.returncode, f"of test {named}" in status.stderr) == (4, True), status.stderr
@@ -34,4 +34,4 @@ def test__members_that_run_on__are_named_with_a_command_that_ends_them(cluster: 
     assert (ended.returncode, ended.stdout) == (0, "down Kept/1: stopped\ndown Kept/2: stopped\n")
     # Their children have ended, too.
     assert not cluster.relatives()
-    assert "run on" not in cluster.run("status").stderr
+    assert "keep running" not in cluster.run("status").stderr

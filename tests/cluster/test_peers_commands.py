@@ -160,7 +160,7 @@ def test__doctor__finds_problems_of_groups(groups: Groups, tmp_path: Path) -> No
         assert whats.keys() == {
             "the group shop has no member that may lead",
             "etcd has 2 members",
-            "etcd 3.5.1 has known faults",
+            "etcd 3.5.1 has known bugs",
         }
         assert whats["etcd has 2 members"]["where"] == ", ".join(node.address for node in etcd.nodes)
         etcd.kill()

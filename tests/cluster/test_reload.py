@@ -121,8 +121,8 @@ def test__invalid_file__is_reported_and_the_old_configuration_stays(cluster: Clu
     cluster.write(agent("A", extra="processCuont: 3"))
     reload(cluster)
     cluster.wait_for_output("unknown key (did you mean processCount?)")
-    assert "everything goes on as before" in cluster.output
-    told = "the former one stays in force: "
+    assert "everything continues as before" in cluster.output
+    told = "the previous one stays in force: "
     wait_until(lambda: told in cluster.run("status").stdout, what="the status to tell that the change is refused")
     assert cluster.run("plan", "-c", str(cluster.directory)).returncode == 2
     cluster.write(agent("A", count=2))

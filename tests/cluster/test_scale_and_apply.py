@@ -44,7 +44,7 @@ def test__scale__holds_until_the_configuration_is_applied(cluster: Cluster) -> N
 
     unsure = cluster.run("apply")
     assert (unsure.returncode, unsure.stdout) == (2, planned.stdout)
-    assert "say --yes" in unsure.stderr
+    assert "add --yes" in unsure.stderr
     applied = cluster.run("apply", "--yes")
     assert (applied.returncode, applied.stdout) == (0, planned.stdout + "stop Job/3: gone\nstop Job/4: gone\n")
     assert jobs(cluster) == before

@@ -18,11 +18,11 @@ def test__server_already_serving__is_taken_over_and_never_ended(cluster: Cluster
         cluster.launch()
         member = cluster.member("Worker/1")
         assert member["pid"] == worker.process.pid
-        assert "it serves, and is taken over" in member["reason"]
+        assert "it serves, and is adopted" in member["reason"]
         assert cluster.member("Worker/2")["pid"] != worker.process.pid
         assert cluster.stop() == 0
         assert worker.process.poll() is None
-        assert "its process is not this cluster's and goes on" in cluster.output
+        assert "its process is not this cluster's and keeps running" in cluster.output
 
 
 def test__server_taken_over__after_its_end_a_member_replaces_it(cluster: Cluster) -> None:
@@ -30,7 +30,7 @@ def test__server_taken_over__after_its_end_a_member_replaces_it(cluster: Cluster
     with run_worker(port=port) as worker:
         cluster.launch()
         worker.process.kill()
-        cluster.wait_for_output("the process that was taken over ended; restarted")
+        cluster.wait_for_output("the adopted process ended; restarted")
     member = cluster.wait_for_member("Worker/1", "serving")
     assert member["port"] == port
     assert psutil.Process(member["pid"]).ppid() == cluster.actor_pid("agent/Worker")
@@ -85,7 +85,7 @@ def test__launcher_is_killed__manual_commands_hold_until_an_orderly_stop(cluster
     assert cluster.launcher is not None
     cluster.launcher.kill()
     cluster.launcher.wait(10)
-    cluster.launch(wait_for="taking over from a launcher that was killed")
+    cluster.launch(wait_for="adopting the members of a launcher that was killed")
     wait_until(lambda: cluster.status_or_none() and states() == wished, what="everything to be as before")
     assert cluster.stop() == 0
     cluster.launch()

@@ -48,7 +48,7 @@ def test__hanging_balancer__is_reported_and_the_rest_is_shown(running: Cluster) 
 def test__at_80_by_24__keys_command_the_selected_member(running: Cluster, tmp_path: Path) -> None:
     with tmux(tmp_path, columns=80, lines=24, environment=running.environment) as window:
         window.start(str(QUAESTOR), "top")
-        window.expect(lambda text: text.endswith("? help  q end") and "Worker/2" in text, "the keys on the last line")
+        window.expect(lambda text: text.endswith("? help  q quit") and "Worker/2" in text, "the keys on the last line")
         window.press("Down")
         for key, verb, outcome in (("s", "stop", "stopped"), ("a", "start", "serving"), ("d", "drain", "drained")):
             window.press(key)
@@ -63,12 +63,12 @@ def test__at_80_by_24__keys_command_the_selected_member(running: Cluster, tmp_pa
         window.press("n")
         window.expect(lambda text: text.endswith("q back"), "the keys beside the log")
         window.press("q")
-        window.expect(lambda text: "? help  q end" in text, "the members")
+        window.expect(lambda text: "? help  q quit" in text, "the members")
         assert running.member(name)["incarnation"] == 2
         window.press("q")
         assert window.end() == 0
         # The last page stays on the first screen, without the keys.
-        window.expect(lambda text: name in text and "q end" not in text, "the last page")
+        window.expect(lambda text: name in text and "q quit" not in text, "the last page")
 
 
 @pytest.mark.long
@@ -92,14 +92,14 @@ def test__ctrl_z__gives_the_terminal_back_until_fg(running: Cluster, tmp_path: P
         window.start("bash", "--norc", "--noprofile", "-i")
         window.press(f"{QUAESTOR} top")
         window.press("Enter")
-        window.expect(lambda text: "q end" in text, "the members")
+        window.expect(lambda text: "q quit" in text, "the members")
         window.press("C-z")
-        window.expect(lambda text: "Stopped" in text and "q end" not in text, "the shell")
+        window.expect(lambda text: "Stopped" in text and "q quit" not in text, "the shell")
         window.press("echo $((6*7)) && fg")
         window.press("Enter")
-        window.expect(lambda text: "q end" in text and "Stopped" not in text, "the members again")
+        window.expect(lambda text: "q quit" in text and "Stopped" not in text, "the members again")
         window.press("q")
-        window.expect(lambda text: "42" in text and "q end" not in text, "the shell, which echoes what is typed")
+        window.expect(lambda text: "42" in text and "q quit" not in text, "the shell, which echoes what is typed")
 
 
 def test__ctrl_c__does_not_affect_the_cluster(running: Cluster) -> None:

@@ -227,7 +227,7 @@ def test__killed_launcher__actors_run_on_and_the_next_launcher_takes_over(cluste
     cluster.launcher.kill()
     cluster.launcher.wait(PATIENCE_S)
     assert ask("hi")[3] == before
-    cluster.launch(wait_for="taking over from a launcher that was killed")
+    cluster.launch(wait_for="adopting the members of a launcher that was killed")
     wait_until(lambda: shown(cluster)["state"] == "running", PATIENCE_S, "the next tree")
     assert ask("hi")[3] != before
     assert cluster.stop() == 0

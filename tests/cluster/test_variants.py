@@ -107,7 +107,7 @@ def test__second_signal__does_not_wait_for_members_that_ignore_the_first(
     cluster.launcher.send_signal(signal_twice)
     cluster.wait_for_output("Worker/2     stopping")
     assert cluster.stop(signal_twice) == 0
-    assert "ending members at once" in cluster.output
+    assert "killing members at once" in cluster.output
 
 
 def test__no_ports_configured__free_ones_are_used(cluster: Cluster, tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ ABLE = (
 )
 NAME_RULE = "expected the name of an actor, a letter and then letters, digits, `.`, `-` or `_`, 60 at most"
 NOBODY_WARPS = "no host has the capability warp (known are camera, disk, gpu)"
-REMEDY = "put it beside the configuration, install it beside quaestor-actors, or name its folder in PYTHONPATH"
+REMEDY = "put it beside the configuration, install it beside quaestor-actors, or add its directory to PYTHONPATH"
 MODULE = """
 import sys
 from quaestor_actors.actor import Actor, requires
@@ -239,7 +239,9 @@ def test__requirement__without_any_capabilities__is_a_fault(folder: Path) -> Non
 def test__broken_module__cannot_hurt_the_reader(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (folder / "parts.py").write_text("import os\nos._exit(7)")
     at = "T.class: "
-    assert complaints(folder, of_class("Plain")) == [f"{at}the process ended with code 7 while it imported parts:Plain"]
+    assert complaints(folder, of_class("Plain")) == [
+        f"{at}the process exited with code 7 while it imported parts:Plain"
+    ]
     (folder / "parts.py").write_text("1 / 0")
     assert complaints(folder, of_class("Plain")) == [
         f"{at}parts cannot be imported: ZeroDivisionError: division by zero"

@@ -10,7 +10,7 @@ from support.config_hosts import ETCD, THREE, agent, be, by_type, complaints, lo
 from quaestor_actors.config import LOAD_BALANCER_FILE
 from quaestor_actors.core.spec import Floating
 
-ENDS_WITH_ITS_HOST = "a floating agent always ends with the cluster, so that another host can run it; remove this"
+ENDS_WITH_ITS_HOST = "a floating agent always stops with the cluster, so that another host can run it; remove this"
 
 
 @pytest.fixture(autouse=True)

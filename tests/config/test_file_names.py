@@ -110,7 +110,7 @@ def test__backup_file__is_ignored(tmp_path: Path, name: str) -> None:
     (tmp_path / CLUSTER_FILE).write_text(CLUSTER)
     (tmp_path / name).write_text(BALANCER)
     assert load_cluster(tmp_path, environ={}).warnings == ()
-    with pytest.raises(ConfigError, match="name its folder with --configDir"):
+    with pytest.raises(ConfigError, match="name its directory with --configDir"):
         find_config_directory(tmp_path, LOAD_BALANCER_FILE, cwd=tmp_path)
 
 
@@ -129,5 +129,5 @@ def test__leading_file__is_the_cluster_s_unless_only_the_balancer_s_is_named_or_
     (tmp_path / CLUSTER_FILE).write_text(CLUSTER)
     assert find_leading_file(tmp_path, cwd=tmp_path) == (tmp_path, CLUSTER_FILE)
     assert find_leading_file(tmp_path / LOAD_BALANCER_FILE, cwd=tmp_path) == (tmp_path, LOAD_BALANCER_FILE)
-    with pytest.raises(ConfigError, match=f"not found in {tmp_path / 'gone'}; name its folder"):
+    with pytest.raises(ConfigError, match=f"not found in {tmp_path / 'gone'}; name its directory"):
         find_leading_file(tmp_path / "gone", cwd=tmp_path)

@@ -103,7 +103,7 @@ def test__many_faults__are_limited__and_take_linear_time(content: Callable[[int]
         fewer, more = (calls_in(lambda size=size: folder.check(content(size), b"")) for size in (300, 900))
         assert more < 4 * fewer
         assert len(folder.last_faults) == MAX_FAULTS + 1
-        assert folder.last_faults[0].message == f"more than {MAX_FAULTS} faults"
+        assert folder.last_faults[0].message == f"more than {MAX_FAULTS} errors"
 
 
 def test__large_file_as_a_certificate__is_a_fault_and_is_not_read(tmp_path: Path) -> None:

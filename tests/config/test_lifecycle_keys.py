@@ -270,9 +270,9 @@ def test__limits__unlimited__has_its_own_value(tmp_path: Path, monkeypatch: pyte
         ("maxUnavailable: 0", "5:21: agents[0].maxUnavailable: expected a number not below 1, found 0"),
         (
             "workingDirectory: gone",
-            "5:23: agents[0].workingDirectory: there is no folder gone; create it or name another",
+            "5:23: agents[0].workingDirectory: there is no directory gone; create it or name another",
         ),
-        ("workingDirectory: run.py", "5:23: agents[0].workingDirectory: expected a folder, found the file run.py"),
+        ("workingDirectory: run.py", "5:23: agents[0].workingDirectory: expected a directory, found the file run.py"),
         (
             "user: no-such-user",
             (
@@ -300,7 +300,7 @@ def test__limits__unlimited__has_its_own_value(tmp_path: Path, monkeypatch: pyte
             "cpuLimit: 0.001",
             (
                 "5:15: agents[0].cpuLimit: "
-                "expected a number of processors not below 0.01, or 0 for no limit, found the number 0.001"
+                "expected a number of CPUs not below 0.01, or 0 for no limit, found the number 0.001"
             ),
         ),
         (
@@ -349,7 +349,7 @@ def test__intensity__that_the_backoff_never_allows__is_a_warning(tmp_path: Path)
     assert agent_warnings(tmp_path, f"{steady}intensity: 5") == [
         (
             "8:16: agents[0].intensity: can never be exceeded: 1 member that ends at once is restarted "
-            "at most 5 times in 10 s; lower it, raise periodSeconds or shorten the back-off"
+            "at most 5 times in 10 s; lower it, raise periodSeconds or shorten the backoff"
         )
     ]
     assert agent_warnings(tmp_path, f"{steady}intensity: 9\n    processCount: 2") == []

@@ -177,7 +177,7 @@ def test__executable_with_hosts__gets_derived_arguments_too(tmp_path: Path) -> N
         (
             "dataDirectory: run.py/data",
             (
-                "4:18: agents[0].dataDirectory: run.py is not a folder, and etcd needs run.py/data; "
+                "4:18: agents[0].dataDirectory: run.py is not a directory, and etcd needs run.py/data; "
                 "name another dataDirectory"
             ),
         ),
@@ -288,7 +288,7 @@ def test__data__of_a_user_without_home__need_a_directory(tmp_path: Path, monkeyp
 @AS_ROOT
 def test__data__of_another_user__need_a_directory(tmp_path: Path) -> None:
     assert complaints(tmp_path, "user: nobody") == [
-        "4:9: agents[0].user: needs dataDirectory, a folder that nobody can write"
+        "4:9: agents[0].user: needs dataDirectory, a directory that nobody can write"
     ]
     assert managed(tmp_path, "user: nobody").user == "nobody"
 

@@ -41,7 +41,7 @@ ABSENT = {
     "clusterConfig.actors.Guard.class": "there is no module",
     "agents[0].executablePath": "no such program",
     "agents[1].executablePath": "no such program",
-    "agents[2].workingDirectory": "there is no folder",
+    "agents[2].workingDirectory": "there is no directory",
     "agents[2].user": "there is no user",
     "agents[3].clientCertificate": "there is no file",
     "agents[4].storePasswordFile": "there is no file",

@@ -53,7 +53,7 @@ def test__receiver__has_defaults(folder: Path) -> None:
         ("{webhook: {url: '{secret:other}'}, secretsFile: secrets}", "ops.secretsFile: "),
         ("{mail: {host: h, from: a@b}}", "ops.mail.to: missing"),
         ("{mail: {host: h, from: A <a@b>, to: c@d}}", "ops.mail.from: expected an address such as ops@example.org"),
-        (f"{{mail: {{{MAIL}, user: u}}}}", "ops.mail.user: a login needs both user and password"),
+        (f"{{mail: {{{MAIL}, user: u}}}}", "ops.mail.user: authentication needs both user and password"),
         (f"{{mail: {{{MAIL}, user: u, password: p4ss}}}}", "ops.mail.password: expected {secret:NAME}"),
     ],
 )

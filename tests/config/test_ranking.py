@@ -70,14 +70,14 @@ def test__wrong_name__fault_gives_the_expected_forms(tmp_path: Path, name: str) 
 
 def test__unknown_ranking__is_a_fault_with_a_remedy(tmp_path: Path) -> None:
     assert complaints(tmp_path, "ranking: orignal") == [f"{AT}there is no ranking orignal (did you mean original?)"]
-    remedy = "install it beside quaestor-actors, or name its folder in PYTHONPATH"
+    remedy = "install it beside quaestor-actors, or add its directory to PYTHONPATH"
     assert complaints(tmp_path, "ranking: gone_of_a_test:A") == [f"{AT}there is no module gone_of_a_test; {remedy}"]
 
 
 def test__broken_module__cannot_hurt_the_reader(tmp_path: Path, install: Install) -> None:
     install("import os\nos._exit(7)")
     ranking = "ranking: rankings_of_a_test:ByPort"
-    assert complaints(tmp_path, ranking) == [f"{AT}the process ended with code 7 while it imported the ranking"]
+    assert complaints(tmp_path, ranking) == [f"{AT}the process exited with code 7 while it imported the ranking"]
     install("import sys\nsys.stderr.write('talk\\n')\n1 / 0")
     why = "rankings_of_a_test cannot be imported: ZeroDivisionError: division by zero"
     assert complaints(tmp_path, ranking) == [f"{AT}{why}"]

@@ -392,5 +392,5 @@ def test__mutual_tls__with_public_authorities__is_a_warning(tmp_path: Path, ours
     told = []
     for end in ("}\n", ", caCertificateFile: root.pem}\n"):
         (tmp_path / LOAD_BALANCER_FILE).write_text(text + end)
-        told.append([line for line in load_balancer(tmp_path, environ={}).warnings if "any public authority" in line])
+        told.append([line for line in load_balancer(tmp_path, environ={}).warnings if "any public CA" in line])
     assert [len(lines) for lines in told] == [1, 0]

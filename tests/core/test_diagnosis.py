@@ -69,7 +69,7 @@ def test__etcd__with_known_bugs__is_a_problem_with_the_fixed_version(version: st
     found = of_etcd(version, where="a:1")
     assert found is not None
     assert (found.severity, found.what.count(";") + 1) == (Severity.WARNING, faults)
-    assert found.what.startswith(f"etcd {version} has known faults: ")
+    assert found.what.startswith(f"etcd {version} has known bugs: ")
     assert f"etcd {remedy} or later" in found.remedy
 
 

@@ -364,7 +364,7 @@ def test__found__starting__is_checked_before_it_is_used() -> None:
 def test__found__serves__is_taken_over() -> None:
     story = Story().found().health(Health.SERVING)
     assert (story.state, story.kinds) == (MemberState.SERVING, [RegisterMember])
-    assert story.member.reason.startswith(f"port 5161 is taken by {HOLDER}; it serves, and is taken over; end it if ")
+    assert story.member.reason.startswith(f"port 5161 is taken by {HOLDER}; it serves, and is adopted; end it if ")
 
 
 @pytest.mark.parametrize("verdict", [Health.NOT_SERVING, Health.TIMEOUT, Health.UNREACHABLE])
@@ -408,7 +408,7 @@ def test__foreign__whatever_ends_it__is_never_signalled(process: ProcessId | Non
 def test__foreign__stopped__its_process_goes_on_and_the_reason_says_so() -> None:
     story = Story().found(FOREIGN).health(Health.SERVING).feed(StopRequested(reason="by hand"))
     assert story.state is MemberState.STOPPED
-    assert story.member.reason == "by hand; its process is not this cluster's and goes on"
+    assert story.member.reason == "by hand; its process is not this cluster's and keeps running"
 
 
 def test__foreign__its_process_ends__a_new_process_is_started() -> None:

@@ -82,7 +82,7 @@ def test__host_with_data_of_another_cluster__keeps_them_and_names_the_remedy() -
     other = DiskState(standing=Standing.MEMBER, member_id="1", cluster_id="8")
     found = next_step("a:7170", other, HOSTS, {"b:1": says(SERVED, members="123"), "c:1": Silence.LOST})
     assert found.step is Step.WAIT
-    assert "remove the folder etcd-7170" in found.why
+    assert "remove the directory etcd-7170" in found.why
 
 
 def test__unfounded_cluster__is_given_up_when_no_majority_can_have_it() -> None:

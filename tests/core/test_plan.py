@@ -320,7 +320,7 @@ WITH_FILES = AgentSpec(agent_type="Old", executable="/mnt/run", working_director
 OLD_WITH_FILES = ClusterSpec(name="a", agents=(WITH_FILES, BARE), balancer=BalancerSpec(certificate="/mnt/own.pem"))
 AWAY = (
     "no such program; looked for /mnt/run",
-    "there is no folder /mnt; create it or name another",
+    "there is no directory /mnt; create it or name another",
     "there is no user 'app' on this machine",
     "there is no file /mnt/own.pem",
 )
@@ -347,7 +347,7 @@ def test__missing_disk__does_not_prevent_other_changes() -> None:
     ("changes", "complaint"),
     [
         ({"executable": "/mnt/rnu", "places": ("/mnt/rnu",)}, "no such program; looked for /mnt/rnu"),
-        ({"working_directory": "/srv"}, "there is no folder /srv; create it or name another"),
+        ({"working_directory": "/srv"}, "there is no directory /srv; create it or name another"),
         ({"user": "ap"}, "there is no user 'ap' on this machine"),
     ],
 )

@@ -54,7 +54,7 @@ def test__failed_check__exits_1_and_keeps_the_evidence(tmp_path: Path) -> None:
     (folder / "quaestor.cluster.config.yml").write_text(GIVES_UP)
     ended = chaos(tmp_path, "-c", str(folder), "--seed", "1")
     assert ended.code == 1
-    assert "the launcher ended with 1, without a fault that ends it" in ended.out
+    assert "the launcher exited with 1, though no fault should have ended it" in ended.out
     assert f"repeat it with: quaestor chaos --minutes 10 --seed 1 -c {folder}" in ended.out
     kept = Path(ended.verdict["evidence"])
     assert kept.is_dir()

@@ -78,7 +78,7 @@ def test_variables_come_from_the_daemon_the_program_and_the_launcher(monkeypatch
     assert result.agents["a"]["environmentVariables"] == {"A": "2", "B": "x,y", "C": "z", "PATH": "/opt/bin:{env:PATH}"}
     assert result.command("a") == ["env", "run", "x,yz"]
     assert result.agents["a"]["processCount"] == 4
-    assert "present value" in result.notes["a.conf:7 numprocs"]
+    assert "current value" in result.notes["a.conf:7 numprocs"]
 
 
 def test_a_priority_waits_for_the_last_one_whose_programs_stay() -> None:

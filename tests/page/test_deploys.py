@@ -114,7 +114,7 @@ def test__several_hosts__change_one_after_the_other_and_chosen_ones_go_back(page
 def test__canary_of_another_host__is_shown_and_goes_back(page: Page, shop: Shop) -> None:
     assert shop.apis[1].post("/v1/apply", canary=1, wait=60).status == 200
     card = page.locator("#configuration")
-    expect(card).to_contain_text(re.compile("Configuration 2 is a canary on a2.*open the page of a2"))
+    expect(card).to_contain_text(re.compile("Configuration 2 is a canary on a2.*open the web page of a2"))
     expect(row(page, "Checkout/1@a2")).to_contain_text("new")
     press(card, "Go back to 1")
     confirm(page, "Go back")

@@ -109,7 +109,7 @@ def test__the_daemon_cannot_write_its_files__it_says_why(groups: Groups, options
         failed = groups.start_daemon(inside=inside)
     assert failed.returncode == 1
     assert f"the disk of {groups.folder} {reason}" in failed.stderr
-    assert "QUAESTOR_PEERS_DIR names another folder" in failed.stderr
+    assert "QUAESTOR_PEERS_DIR names another directory" in failed.stderr
 
 
 @pytest.mark.long

@@ -50,7 +50,7 @@ def test__data_of_a_host_are_damaged__it_begins_anew_with_those_of_the_others(ho
     member = third.begin(hosts=hosts.addresses)
     member.expect(joined=...)
     log = third.folder / "etcd-7170.log"
-    wait_until(lambda: "begins anew as another member" in log.read_text(), what="a new begin")
+    wait_until(lambda: "starts again as a new member" in log.read_text(), what="a new begin")
     wait_until(lambda: member.ask("cluster.read('damaged')").get("answer", ...) is None, what="the right data")
     assert member.ask("cluster.state('stock')['apple']")["answer"] == 8
 

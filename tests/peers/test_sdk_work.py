@@ -198,5 +198,5 @@ def test__work_that_outlives_its_term_ends_the_process_with_one_line(exits: bool
                 program.say()
             code, errors = program.end()
     reason = "the work of the leader of stubborn did not end with its term, and another member may lead now"
-    line = f"quaestor: {reason}: this process ends with code 75\n"
+    line = f"quaestor: {reason}: this process exits with code 75\n"
     assert (code, errors) == ((75, line) if exits else (0, ""))

@@ -227,9 +227,9 @@ FINDINGS = [
     Finding(
         check="orphans",
         severity=Severity.WARNING,
-        what="members of demo run on without a supervisor: pid 4121, 4122",
+        what="members of demo are running without a supervisor: pid 4121, 4122",
         where="/run/quaestor/demo",
-        remedy="quaestor cluster takes them over; or end them: quaestor down --members --cluster demo",
+        remedy="quaestor cluster adopts them; or stop them: quaestor down --members --cluster demo",
     ),
     Finding(
         check="ports",

@@ -18,7 +18,7 @@ from quaestor_actors.core.operator.api_access import Permission
 
 _SELECT = Parameter(
     name="select",
-    description="Members (`Worker/2`) or agents (`Worker`), of one host `Worker/2@a3`, or `all`.",
+    description="Members (`Worker/2`), agents (`Worker`) or `all`. To name one host, write `Worker/2@a3`.",
     schema={"type": "string"},
     read=str,
     is_list=True,
@@ -27,10 +27,10 @@ _SELECT = Parameter(
 _ERRORS = {
     "400": "A parameter is wrong, missing or unknown.",
     "401": "The request has no valid token.",
-    "403": "The token does not allow this, or a page of another site has sent the request.",
-    "409": "The request contradicts the state of the cluster, or names something that is not there.",
+    "403": "The token does not allow this, or a web page of another site sent the request.",
+    "409": "The request conflicts with the state of the cluster, or names something that does not exist.",
     "413": "The body is larger than 64 KB.",
-    "421": "The name in the address is not one of this server.",
+    "421": "The host name in the URL does not belong to this server.",
     "500": "The request has failed for another reason.",
     "503": "The cluster does not answer; try again.",
 }
@@ -63,7 +63,7 @@ def openapi_document() -> dict[str, Any]:
         "info": {
             "title": "quaestor",
             "version": "1",
-            "description": "Ask and command a cluster. Within a version, fields and operations are only added.",
+            "description": "Read and control a cluster. A version only gains fields and operations.",
         },
         "security": [{"token": []}],
         "paths": paths,

@@ -105,7 +105,7 @@ def test__reading_takes_too_long__is_given_up_and_reported(files: Files, monkeyp
     assert files.watch.begin("SIGHUP")
     assert files.watch.is_read()
     assert files.watch.finish(RUNNING) is None
-    assert files.messages == ["SIGHUP, and could not be read within 0 s; everything goes on as before"]
+    assert files.messages == ["SIGHUP, and could not be read within 0 s; everything continues as before"]
     assert not files.readings[0].is_open
     assert not files.watch.is_read()
 
@@ -149,7 +149,7 @@ def test__unusable_files__are_reported(files: Files, error: Exception) -> None:
     files.watch.begin("SIGHUP")
     files.readings[0].answer(error)
     assert files.watch.finish(RUNNING) is None
-    assert files.messages == [f"SIGHUP, and cannot be used; everything goes on as before:\n{error}"]
+    assert files.messages == [f"SIGHUP, and cannot be used; everything continues as before:\n{error}"]
     assert files.watch.refusal == str(error)
     files.watch.begin("SIGHUP")
     files.readings[1].answer(RUNNING)
@@ -167,7 +167,7 @@ def test__another_name__is_refused(files: Files) -> None:
 def test__reading_cannot_begin__is_reported(files: Files) -> None:
     files.failure = OperationError("no more processes")
     assert not files.watch.begin("SIGHUP")
-    assert files.messages == ["SIGHUP, and cannot be used; everything goes on as before:\nno more processes"]
+    assert files.messages == ["SIGHUP, and cannot be used; everything continues as before:\nno more processes"]
 
 
 def test__no_source__nothing_ever_changes() -> None:

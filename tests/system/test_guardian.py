@@ -103,7 +103,7 @@ def test__files_of_an_earlier_boot__do_not_harm_a_process_with_the_same_pid(tmp_
         (folder / "system.json").write_bytes(bytes(200))
         with launched(tmp_path, small("exec sleep 1000")) as launcher:
             launcher.expect("all 1 members serve")
-            assert "taking over" not in launcher.printed
+            assert "adopting the members" not in launcher.printed
             assert stranger.poll() is None
         stranger.kill()
 

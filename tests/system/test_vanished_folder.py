@@ -115,7 +115,7 @@ def test__killed_launcher_and_a_removed_folder__the_next_one_takes_over(tmp_path
         take_away(tmp_path / "run")
         assert "runs without its launcher" in status(tmp_path)[1]
     with launched(tmp_path, SMALL) as launcher:
-        launcher.expect("taking over from a launcher that was killed")
+        launcher.expect("adopting the members of a launcher that was killed")
         launcher.expect(f"pid {member.pid}; ")
         launcher.expect("all 1 members serve")
         assert status(tmp_path) == (0, "")

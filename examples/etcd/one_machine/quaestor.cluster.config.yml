@@ -1,4 +1,4 @@
-# One machine with an etcd of its own, in which this cluster registers its workers. Other clusters and balancers, on any
+# One machine with an etcd of its own, in which this cluster registers its members. Other clusters and balancers, on any
 # machine, may name it as theirs: then set hostName to an address that they can reach.
 
 clusterConfig:
@@ -9,7 +9,7 @@ agents:
     ports: [2379]
     # leaseTtlSeconds: 10                  # what a host has registered vanishes so long after the host did
     # dataDirectory: data                  # default: /var/lib/quaestor/... for root, else below ~/.local/state
-    # clusterShutdownAction: None          # it runs on when the cluster stops, and is adopted by the next start
+    # clusterShutdownAction: None          # it keeps running when the cluster stops, and the next start adopts it
 
   - agentType: Worker
     executablePath: ../../hello_world/worker.py

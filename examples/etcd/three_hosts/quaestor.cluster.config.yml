@@ -12,14 +12,14 @@ agents:
     # hostName: 10.0.0.1                   # which one this is, if that cannot be found out
     # Everybody who reaches these ports can change the registry. On a network that is not yours alone:
     # useTLS: true
-    # caCertificateFile: authorities.pem
+    # caCertificateFile: ca.pem
     # clientCertificate: client.pem
     # clientPrivateKeyFile: client.key
     # commandLineArguments: >-
     #   --cert-file=/etc/quaestor/server.pem --key-file=/etc/quaestor/server.key
     #   --peer-cert-file=/etc/quaestor/server.pem --peer-key-file=/etc/quaestor/server.key
-    #   --client-cert-auth --trusted-ca-file=/etc/quaestor/authorities.pem
-    #   --peer-client-cert-auth --peer-trusted-ca-file=/etc/quaestor/authorities.pem
+    #   --client-cert-auth --trusted-ca-file=/etc/quaestor/ca.pem
+    #   --peer-client-cert-auth --peer-trusted-ca-file=/etc/quaestor/ca.pem
 
   - agentType: Worker
     executablePath: worker.py              # listens where other hosts reach it; replace it by your own

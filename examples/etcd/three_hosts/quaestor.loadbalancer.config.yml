@@ -1,5 +1,5 @@
-# The load balancer of each host, inside its cluster; each knows the workers of all three. On a fourth machine it runs
-# alone: `quaestor load-balancer -c FOLDER`.
+# The load balancer of each host, inside its cluster; each knows the members of all three. On a fourth machine it runs
+# alone: `quaestor load-balancer -c DIR`.
 
 loadBalancerConfig:
   hostName: 127.0.0.1                      # an address of the host, for callers on other machines

@@ -310,7 +310,7 @@ class MemberProcesses:
     def _foreign_exited(self, member_id: str, incarnation: int) -> None:
         # The cluster did not start this process, so the rest of its group goes on.
         self.let_go(member_id)
-        fact = ProcessExited(incarnation=incarnation, reason="the process that was taken over ended")
+        fact = ProcessExited(incarnation=incarnation, reason="the adopted process ended")
         self._on_exit(MemberEnd(member_id=member_id, fact=fact, explain=lambda: fact))
 
     def switch(self, name: str, incarnations: tuple[int, int]) -> None:

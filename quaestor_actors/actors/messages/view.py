@@ -380,7 +380,7 @@ def _of_second(member: Member, second: Member) -> str:
     if second.incarnation == member.incarnation and second.fingerprint:
         return "a changed health check is tried on it"
     if second.incarnation < member.incarnation:
-        return f"its former process{where} is {second.state.value}"
+        return f"its previous process{where} is {second.state.value}"
     return f"its successor{where} is {second.state.value}"
 
 

@@ -271,7 +271,7 @@ class RootSupervisor(ProcessActor):
                     if not self._user_actors.start_afresh(effect.agent, effect.reason):
                         self._send_to_agent(effect.agent, ReplaceAll(reason=effect.reason))
                 case cluster_agents.EndCluster():
-                    self.log.warning("the cluster ends: %s", effect.reason)
+                    self.log.warning("the cluster stops: %s", effect.reason)
                     self._launcher.send(ClusterEnding(reason=effect.reason, failed=effect.failed))
                     self._stop_children(effect.reason, force=False, failed=effect.failed)
                 case _:
@@ -281,7 +281,7 @@ class RootSupervisor(ProcessActor):
         """Stop everything as an operator asks for it. A second request alone changes nothing."""
         if self._children.state.stopping and not request.with_members and not request.force:
             return EndReply(request_id=request.request_id)
-        how = "ending members at once" if request.force else "stopping"
+        how = "killing members at once" if request.force else "stopping"
         reason = f"asked by `quaestor down`: {how}{', with all members' if request.with_members else ''}"
         self._launcher.send(
             ClusterEnding(reason=reason, failed=False, with_members=request.with_members, force=request.force)

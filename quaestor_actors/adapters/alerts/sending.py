@@ -58,7 +58,7 @@ class Sending:
                 return Outcome(**json.load(answer))
             except ValueError:
                 code = os.waitstatus_to_exitcode(status)
-                how = f"not done within {DEADLINE_S:g} s" if is_late else f"its process ended with code {code}"
+                how = f"not done within {DEADLINE_S:g} s" if is_late else f"its process exited with code {code}"
                 return Outcome(problem=how)
 
 

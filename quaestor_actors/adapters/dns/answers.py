@@ -108,7 +108,7 @@ class Answers:
             return await self._answer(question, is_udp=is_udp)
         except Exception:  # noqa: BLE001
             # A question that finds a fault in this code must not end the balancer for all clients.
-            _log.exception("the DNS question %s has failed", question.hex())
+            _log.exception("the DNS query %s has failed", question.hex())
             return _failure(question, dns.rcode.SERVFAIL)
 
     async def _answer(self, question: bytes, *, is_udp: bool) -> bytes | None:

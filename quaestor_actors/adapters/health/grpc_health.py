@@ -748,7 +748,7 @@ def _health_of_error(service_name: str, error: grpc.aio.AioRpcError) -> ServiceH
             health, detail = Health.NOT_SERVING, "the server does not implement grpc.health.v1.Health"
         case grpc.StatusCode.UNAUTHENTICATED | grpc.StatusCode.PERMISSION_DENIED as code:
             health = Health.NOT_SERVING
-            detail = f"the server requires a login for grpc.health.v1.Health: {code.name}: "
+            detail = f"the server requires authentication for grpc.health.v1.Health: {code.name}: "
             detail += brief(error.details())
         case code:
             detail = f"the health check failed: {code.name}: {brief(error.details())}"

@@ -242,7 +242,7 @@ def _open_log(path: Path) -> int:
     except OSError as error:
         raise SpawnError(
             f"cannot write its output: {error.strerror}: {path}; "
-            "the folder must be writable, and the file must be no link"
+            "the directory must be writable, and the file must not be a link"
         ) from error
 
 
@@ -422,7 +422,7 @@ def _remedy(path: str, spec: LaunchSpec, number: int | None) -> str:
             return "install it, or correct executablePath"
         case errno.EACCES:
             user = "this user" if spec.user is None else spec.user
-            return f"{user} must be allowed to execute it, as a file, and to enter the folders above it"
+            return f"{user} must be allowed to execute it, as a file, and to enter the directories above it"
         case errno.ENOEXEC:
             return "its first line must be `#!` and an interpreter, or it must be a program for this machine"
         case errno.E2BIG:

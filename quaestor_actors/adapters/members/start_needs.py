@@ -63,7 +63,7 @@ def _folder_fault(path: str | None) -> str:
             return ""
     except PermissionError:
         return ""
-    return f"there is no folder {path}"
+    return f"there is no directory {path}"
 
 
 def _user_fault(launch: LaunchSpec) -> str:

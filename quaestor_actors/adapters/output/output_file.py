@@ -186,7 +186,7 @@ class OutputFile:
             self._times.emptied(is_moved=name == rotation.numbered(self._path, 1))
         finally:
             os.close(written)
-        return Mishap("log renamed", f"{self._path} was renamed: its former content is in {name}")
+        return Mishap("log renamed", f"{self._path} was renamed: its previous content is in {name}")
 
     def _open(self) -> tuple[int, Path] | None:
         """Return a descriptor and the name of the file that the process writes to, if it is the member's log."""

@@ -26,7 +26,7 @@ class LogRotationError(QuaestorError):
     def __init__(self, path: Path, cause: str) -> None:
         """Take the file and the system's error message."""
         super().__init__(
-            f"cannot rotate {path}: {cause}; give its folder room and this user the right to write there, "
+            f"cannot rotate {path}: {cause}; free some space and let this user write to its directory, "
             "or lower maxBytes or files"
         )
         self.path = path

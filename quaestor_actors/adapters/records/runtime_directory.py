@@ -146,7 +146,7 @@ def _fault_of(directory: Path, found: os.stat_result, variables: str) -> str:
     """Return why a directory is not private, with the remedy; empty if it is."""
     elsewhere = f"name another one in {variables}"
     if stat.S_ISLNK(found.st_mode):
-        return f"it is a link; put the folder itself there, or {elsewhere}"
+        return f"it is a link; put the directory itself there, or {elsewhere}"
     if not stat.S_ISDIR(found.st_mode):
         return f"it is a file; remove it, or {elsewhere}"
     if found.st_uid != os.geteuid():
@@ -221,7 +221,7 @@ class LauncherLock:
             file = os.fdopen(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600), "a")
         except OSError as error:
             raise OperationError(
-                f"cannot write {path}: {error.strerror}; correct that, or name another folder in QUAESTOR_RUNTIME_DIR"
+                f"cannot write {path}: {error.strerror}; fix that, or name another directory in QUAESTOR_RUNTIME_DIR"
             ) from error
         try:
             fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -229,7 +229,7 @@ class LauncherLock:
             file.close()
             if error.errno not in {errno.EACCES, errno.EAGAIN}:
                 raise OperationError(
-                    f"cannot lock {path}: {error.strerror}; name a folder on a local disk in QUAESTOR_RUNTIME_DIR"
+                    f"cannot lock {path}: {error.strerror}; name a directory on a local disk in QUAESTOR_RUNTIME_DIR"
                 ) from error
             raise self._conflict(launcher_of(self._directory)) from error
         return file
@@ -237,7 +237,7 @@ class LauncherLock:
     def _conflict(self, holder: int | None) -> ConflictError:
         end = shlex.join(("quaestor", "down", "--cluster", self._cluster))
         return ConflictError(
-            f"the cluster {self._cluster!r} is running already (launcher pid {holder}): `{end}` ends it; or "
+            f"the cluster {self._cluster!r} is running already (launcher pid {holder}): `{end}` stops it; or "
             "give this one another clusterConfig.name"
         )
 

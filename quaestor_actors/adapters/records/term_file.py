@@ -94,7 +94,7 @@ class TermFile:
         """
         found = self.load()
         if found is None or found.granted.get(slot) != token:
-            return "this host may not run it at present"
+            return "this host may not run it now"
         if now >= found.stops_at:
             return "this host may not run it any more: its lease could not be kept alive"
         return None

@@ -61,7 +61,7 @@ def to_abort(directory: Path) -> Decision:
     before = fetch_here_in(directory).tree
     change = before.change
     if change is None or change.former is None or change.result not in {*ON_TRIAL, "paused"}:
-        back = f"`{quaestor('rollback')}` brings back a former one"
+        back = f"`{quaestor('rollback')}` restores a previous one"
         raise ConflictError(f"no configuration is on trial in the cluster {directory.name!r}; {back}")
     return _decision(Step.ABORT, before, change, [each for each in _affected(before) if each.is_changed])
 

@@ -177,5 +177,5 @@ async def _left(_request: Request, _error: Exception) -> Response:
 
 async def _crashed(_request: Request, error: Exception) -> Response:
     # Starlette raises the error again, so that the log has its traceback.
-    what = f"this is a fault of quaestor: {type(error).__name__}"
+    what = f"this is a bug in quaestor: {type(error).__name__}"
     return json_response({"error": f"{what}; system.log in the cluster's log directory has the details"}, 500)

@@ -51,7 +51,7 @@ class Guard:
         }
         # A link in a chat or a wiki leads to the page. Its file has no data, and no address makes it change anything.
         if not is_own and not is_page:
-            return 403, "a page of another site must not use this API"
+            return 403, "a web page of another site must not use this API"
         length = headers.get("content-length", "0")
         if not length.isdecimal() or int(length) > LARGEST_BODY:
             return 413, f"the body is larger than {LARGEST_BODY} bytes"

@@ -23,7 +23,7 @@ OPERATIONS = (
     Operation(
         method="GET",
         path="/v1/openapi.json",
-        summary="This description, from which tools make clients.",
+        summary="This OpenAPI document. Tools can generate clients from it.",
         answer=openapi,
         is_for_all=True,
     ),

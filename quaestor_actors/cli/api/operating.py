@@ -121,7 +121,7 @@ def _answer(asked: Asked, outcomes: Sequence[Outcome], remarks: Sequence[str], *
         GoalProgress.OPEN: (UNDER_WAY, ""),
     }[last.progress]
     if last.progress is GoalProgress.OPEN and wait_s:
-        headline = f"after {wait_s:g} s {last.change.title} is not done, and goes on:"
+        headline = f"after {wait_s:g} s {last.change.title} is not done, and continues:"
         status, fault = NOT_IN_TIME, report(last.states, headline).removesuffix(":")
     document = {
         "schemaVersion": SCHEMA_VERSION,
@@ -210,7 +210,7 @@ async def apply(asked: Asked) -> Response:
 
 
 async def rollback(asked: Asked) -> Response:
-    """Bring a former configuration back into force."""
+    """Roll back to a previous configuration."""
     number = asked.values["number"]
     if asked.values["hosts"]:
         if number is not None:
@@ -316,14 +316,14 @@ def _canary(value: Any) -> str:
 
 _WAIT = Parameter(
     name="wait",
-    description="Answer when it has come true, after this many seconds at the latest. Default: 0, answer at once.",
+    description="Wait up to this many seconds for the change to finish. Default: 0, which answers at once.",
     schema={"type": "number", "minimum": 0, "maximum": LONGEST_S},
     read=_seconds,
     default=0.0,
 )
 _HOSTS = Parameter(
     name="hosts",
-    description="Names of hosts, or `all`: each reads its own files. Default: only the host that is asked.",
+    description="Host names, or `all`. Each host reads its own files. Default: only the host that gets the request.",
     schema={"type": "string"},
     read=text,
     default=(),
@@ -348,10 +348,10 @@ def _changing(
         parameters=(*parameters, _WAIT),
         schema="change",
         statuses=(
-            (REACHED, "It has come true."),
-            (UNDER_WAY, "The cluster has got it, and goes on; the request had no `wait`."),
-            (NOT_IN_TIME, "It has not come true within `wait` seconds, and the cluster goes on."),
-            (FAILED, "It will not come true by itself."),
+            (REACHED, "The change is done."),
+            (UNDER_WAY, "The request had no `wait`. The cluster has received the change and continues it."),
+            (NOT_IN_TIME, "The change did not finish within `wait` seconds. The cluster continues it."),
+            (FAILED, "The change failed, and will not finish by itself."),
         ),
         has_selectors=is_for_members,
         needs_selectors=is_for_members,
@@ -371,16 +371,16 @@ OPERATIONS = (
     ),
     _of_members(
         "/v1/stop",
-        "Let members finish their requests, and stop them. They stay stopped until they are started.",
+        "Let members finish their requests, and stop them. They stay stopped until you start them.",
         Command.STOP,
     ),
     _of_members(
         "/v1/restart",
-        "Stop members in order, and start them again; start members that are stopped.",
+        "Stop members gracefully, and start them again. Stopped members start too.",
         Command.RESTART,
         Parameter(
             name="rolling",
-            description="One after the other: each waits until the replacement before it serves.",
+            description="Restart one member after another. Each waits until the previous replacement is serving.",
             schema={"type": "boolean"},
             read=truth,
             default=False,
@@ -388,24 +388,24 @@ OPERATIONS = (
     ),
     _of_members(
         "/v1/drain",
-        "Take members out of discovery: they stay up, finish their requests and get no new ones.",
+        "Take members out of discovery. They keep running, finish their requests and get no new ones.",
         Command.DRAIN,
     ),
-    _of_members("/v1/run-now", "Run jobs at once. The change has come true when they have succeeded.", Command.RUN_NOW),
+    _of_members("/v1/run-now", "Run jobs now. The change is done when the runs have succeeded.", Command.RUN_NOW),
     _changing(
         "/v1/scale",
         "Change the number of members of a running agent, until the configuration is read again.",
         scale,
         Parameter(
             name="agent",
-            description="The agent; on another host `Worker@a3`.",
+            description="The agent. To name another host, write `Worker@a3`.",
             schema={"type": "string"},
             read=text,
             is_required=True,
         ),
         Parameter(
             name="count",
-            description="The number of members that it gets.",
+            description="The new number of members.",
             schema={"type": "integer", "minimum": 0},
             read=_number,
             is_required=True,
@@ -422,12 +422,12 @@ OPERATIONS = (
     ),
     _changing(
         "/v1/apply",
-        "Read the configuration files again, and change the cluster accordingly. If the first new process fails, the "
-        "last good configuration comes back.",
+        "Read the configuration files again, and apply them. By default, the cluster rolls back to the last good "
+        "configuration if the first new process fails.",
         apply,
         Parameter(
             name="canary",
-            description="Change only so many members of each agent, `1` or `25%`, until /v1/promote or /v1/abort.",
+            description="Change only this many members of each agent (`1` or `25%`), until /v1/promote or /v1/abort.",
             schema={"type": ["string", "integer"]},
             read=_canary,
             default="",
@@ -436,22 +436,20 @@ OPERATIONS = (
     ),
     _changing(
         "/v1/rollback",
-        "Bring a former configuration back into force.",
+        "Roll back to a previous configuration.",
         rollback,
         Parameter(
             name="number",
-            description="Its number in /v1/history. Default: the last good one before the present one.",
+            description="A number from /v1/history. Default: the last good configuration before the current one.",
             schema={"type": "integer", "minimum": 1},
             read=_number,
         ),
         _HOSTS,
     ),
-    _changing(
-        "/v1/promote", "Let all members take on the configuration of the canaries.", _deciding("promote", to_promote)
-    ),
+    _changing("/v1/promote", "Give the canaries' configuration to all members.", _deciding("promote", to_promote)),
     _changing(
         "/v1/abort",
-        "End the trial of a configuration, and bring back the last good one.",
+        "Abort the trial of a configuration, and roll back to the last good one.",
         _deciding("abort", to_abort),
     ),
 )

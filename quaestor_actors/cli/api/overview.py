@@ -93,7 +93,7 @@ OPERATIONS = (
     Operation(
         method="GET",
         path="/v1/overview",
-        summary="Hosts, problems, members, services and groups in one document; with `follow` also its changes.",
+        summary="Hosts, problems, members, services and groups in one document. `follow` streams its changes.",
         answer=overview,
         parameters=(FOLLOW,),
         schema="overview",
@@ -103,7 +103,7 @@ OPERATIONS = (
     Operation(
         method="GET",
         path="/v1/usage",
-        summary="The processor time, memory and load of one member over the last hour.",
+        summary="The CPU use, memory and load of one member over the last hour.",
         answer=shared(usage),
         has_selectors=True,
         needs_selectors=True,

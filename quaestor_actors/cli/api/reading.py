@@ -88,7 +88,7 @@ OPERATIONS = (
     Operation(
         method="GET",
         path="/v1/status",
-        summary="The members of all hosts: state, since when, and why.",
+        summary="The members of all hosts: their state, since when, and why.",
         answer=shared(status),
         has_selectors=True,
         schema="status",
@@ -96,7 +96,7 @@ OPERATIONS = (
     Operation(
         method="GET",
         path="/v1/top",
-        summary="The same, with the processor time, memory and load of each member; measured for half a second.",
+        summary="The members of all hosts with their CPU use, memory and load, measured over half a second.",
         answer=shared(top),
         has_selectors=True,
         schema="top",
@@ -104,8 +104,8 @@ OPERATIONS = (
     Operation(
         method="GET",
         path="/v1/explain",
-        summary="Why a member, agent, actor, service or group is in its state, and the next step; without `select` "
-        "the member whose failure matters most.",
+        summary="Why a member, agent, actor, service or group is in its state, and the next step. Without `select`, "
+        "it explains the member with the most serious failure.",
         answer=shared(explain),
         has_selectors=True,
         schema="explain",
@@ -113,19 +113,19 @@ OPERATIONS = (
     Operation(
         method="GET",
         path="/v1/hosts",
-        summary="The hosts of the cluster, and which one coordinates.",
+        summary="The hosts of the cluster, and the coordinator.",
         answer=shared(hosts),
         schema="hosts",
     ),
     Operation(
         method="GET",
         path="/v1/history",
-        summary="The configurations that were in force: when, by whom, how they turned out, and what they changed.",
+        summary="The configurations that were in force: when, who applied them, the result, and what they changed.",
         answer=shared(history),
         parameters=(
             Parameter(
                 name="number",
-                description="Of one configuration, to show it with the difference to the last good one before it.",
+                description="Show only this configuration, and how it differs from the last good one before it.",
                 schema={"type": "integer", "minimum": 1},
                 read=_number,
             ),
@@ -135,12 +135,12 @@ OPERATIONS = (
     Operation(
         method="GET",
         path="/v1/registry",
-        summary="The registered services, and whether they serve.",
+        summary="The registered services, and whether they are serving.",
         answer=shared(registry),
         parameters=(
             Parameter(
                 name="health",
-                description="Ask each service whether it serves. Without this, the answer costs much less.",
+                description="Send each service a health check. Turning this off makes the request much cheaper.",
                 schema={"type": "boolean"},
                 read=truth,
                 default=True,
@@ -151,7 +151,7 @@ OPERATIONS = (
     Operation(
         method="GET",
         path="/v1/peers",
-        summary="The groups that services here have joined: members on all hosts, the leader, and the metadata.",
+        summary="The groups that local services have joined: the members on all hosts, the leader, and the metadata.",
         answer=shared(peers),
         parameters=(Parameter(name="group", description="Only this group.", schema={"type": "string"}, read=text),),
         schema="peers",
@@ -159,7 +159,7 @@ OPERATIONS = (
     Operation(
         method="GET",
         path="/v1/xds",
-        summary="The clients that get their services by xDS, and what each of them has.",
+        summary="The xDS clients, and what each has received.",
         answer=shared(xds),
         parameters=(
             Parameter(

@@ -348,7 +348,7 @@ def _count(value: Any) -> int:
 
 FOLLOW = Parameter(
     name="follow",
-    description="Then send what comes, until the client closes the connection.",
+    description="Keep sending new data until the client closes the connection.",
     schema={"type": "boolean"},
     read=truth,
     default=False,
@@ -356,12 +356,15 @@ FOLLOW = Parameter(
 _TIMES = (
     Parameter(
         name="since",
-        description="Nothing earlier: `10m` (ago), `03:15`, `yesterday`, `2026-12-22 03:15`.",
+        description="Send nothing before this time: `10m` (ago), `03:15`, `yesterday`, `2026-12-22 03:15`.",
         schema={"type": "string"},
         read=typed_moment,
     ),
     Parameter(
-        name="until", description="Nothing later; in the same forms.", schema={"type": "string"}, read=typed_moment
+        name="until",
+        description="Send nothing after this time. Same formats as `since`.",
+        schema={"type": "string"},
+        read=typed_moment,
     ),
     FOLLOW,
 )
@@ -370,14 +373,14 @@ OPERATIONS = (
     Operation(
         method="GET",
         path="/v1/events",
-        summary="What has happened on all hosts; with `follow` also what comes.",
+        summary="The events of all hosts. `follow` streams new events.",
         answer=events,
         has_selectors=True,
         parameters=(
             Parameter(
                 name="lines",
-                description=f"Only the newest ones. Default: {EVENTS}, with `since` or `until` "
-                f"{MOST_EVENTS}, which is the most.",
+                description=f"Send only this many of the newest events. Default: {EVENTS}. With `since` or `until`, "
+                f"the default is the maximum, {MOST_EVENTS}.",
                 schema={"type": "integer", "minimum": 0},
                 read=_count,
             ),
@@ -389,14 +392,14 @@ OPERATIONS = (
     Operation(
         method="GET",
         path="/v1/logs",
-        summary="The output of members on all hosts, in lines of JSON; with `follow` also what comes.",
+        summary="The output of members on all hosts, as JSON lines. `follow` streams new lines.",
         answer=logs,
         has_selectors=True,
         parameters=(
             Parameter(
                 name="lines",
-                description=f"Only the last ones of each member. Default: {LINES}, of all members "
-                f"{FEW_LINES}, with `since` or `until` all.",
+                description=f"Send only this many of each member's last lines. Default: {LINES}, or "
+                f"{FEW_LINES} without `select`, or all with `since` or `until`.",
                 schema={"type": "integer", "minimum": 0},
                 read=_count,
             ),

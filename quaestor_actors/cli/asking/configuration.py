@@ -83,7 +83,7 @@ class Reader:
         except EOFError as error:
             self._process.join()
             raise OperationError(
-                f"the configuration's reader ended with code {self._process.exitcode} and no answer"
+                f"the configuration's reader exited with code {self._process.exitcode} and no answer"
             ) from error
         finally:
             self._answer.close()

@@ -12,7 +12,7 @@ _LONGEST = 200
 _KNOWN = {
     "Hostname Verification": "its certificate is for another name; give that name with --server-name",
     "Peer name": "its certificate is for another name; give that name with --server-name",
-    "CERTIFICATE_VERIFY_FAILED": "its certificate is not trusted; trust its signer with --ca-certificate",
+    "CERTIFICATE_VERIFY_FAILED": "its certificate is not trusted; name its CA certificate with --ca-certificate",
     "WRONG_VERSION_NUMBER": "it does not speak TLS; leave out --tls",
     "Connection refused": "Connection refused; nothing listens there: is the server started, and is this its port?",
     "Domain name not found": "there is no such host; is its name right?",

@@ -53,7 +53,7 @@ def entry_before(past: Past) -> Entry:
         ConflictError: there is none.
     """
     if past.good_before is None:
-        raise ConflictError("there is no good configuration before the present one; `quaestor history` lists them all")
+        raise ConflictError("there is no good configuration before the current one; `quaestor history` lists them all")
     return past.good_before
 
 

@@ -36,4 +36,4 @@ def how_it_ended(name: str | None) -> str:
     if own[-1].after == "running":
         return f"{directory.name} was killed after {clock_time(events[-1].at)}, or the machine was"
     reason = next((event.reason for event in reversed(own) if event.after == "stopping"), own[-1].reason)
-    return f"{directory.name} ended at {clock_time(own[-1].at)}: {cause(reason)}"
+    return f"{directory.name} stopped at {clock_time(own[-1].at)}: {cause(reason)}"

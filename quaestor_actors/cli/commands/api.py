@@ -15,19 +15,19 @@ from quaestor_actors.system.network.running_clusters import cookie_of, record_of
 
 
 @click.command()
-@click.option("--token", "is_token", is_flag=True, help="Print the token that may do everything, as this command may.")
-@click.option("--page", "is_page", is_flag=True, help="Print a link to the page that signs in with this token.")
+@click.option("--token", "is_token", is_flag=True, help="Print a token with full access to the API.")
+@click.option("--page", "is_page", is_flag=True, help="Print a link that signs in to the web page with that token.")
 @cluster_option
 def api(name: str | None, *, is_token: bool, is_page: bool) -> None:
-    """Print the address of the HTTP API and of its page.
+    """Print the address of the HTTP API and the web page.
 
-    Users who can run commands need no token of their own: --token prints one. It is the same on all hosts of a cluster,
-    and changes with the cluster's cookie.
+    A user who can run commands needs no separate token: --token prints one. This token is the same on all hosts of a
+    cluster. It changes when the cluster's cookie changes.
 
     Example: quaestor api --page
     """
     if is_token and is_page:
-        raise click.UsageError("the link of --page has the token in it: choose one of --page and --token")
+        raise click.UsageError("the link from --page contains the token: use either --page or --token")
     directory = running_cluster(name)
     url = fetch_here_in(directory).tree.api_url
     if url is None:

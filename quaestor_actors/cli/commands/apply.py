@@ -38,7 +38,7 @@ from quaestor_actors.system.network.running_clusters import launch_command
 
 TIMEOUT_S = 300.0
 
-yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask; needed where there is no terminal to ask on.")
+yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation. Required without a terminal.")
 
 
 def _canary(_context: click.Context, _parameter: click.Parameter, value: str | None) -> Canary | None:
@@ -55,7 +55,7 @@ def _canary(_context: click.Context, _parameter: click.Parameter, value: str | N
     "--canary",
     metavar="N|N%",
     callback=_canary,
-    help="Change only so many members of each agent, until `quaestor promote` or `quaestor abort`.",
+    help="Change only this many members of each agent, until `quaestor promote` or `quaestor abort`.",
 )
 @hosts_option
 @carry_option
@@ -71,13 +71,16 @@ def apply(
     no_wait: bool,
     timeout_s: float | None,
 ) -> None:
-    """Have the running cluster read its configuration files again, and wait until it runs as configured.
+    """Make the running cluster read its configuration files again, and wait until they are in force.
 
-    If the files have faults, it reports them and changes nothing. Otherwise it shows what will change, as
-    `quaestor plan` does, and asks whether to go on. It ends when every member that changes runs as configured; after
-    300 s, or --timeout, it waits no longer. If the first new process fails, the last good configuration comes back, and
-    the command ends with 1. Of several hosts it changes only the one on which it runs; with --hosts it takes one after
-    the other, and stops at the first that fails.
+    If the files have errors, the command reports them and changes nothing. Otherwise it shows the changes, as `quaestor
+    plan` does, and asks for confirmation. Then it waits until every changed member runs as configured. The default
+    timeout is 300 seconds.
+
+    By default, the cluster rolls back to the last good configuration if the first new process fails. The command then
+    exits with 1.
+
+    The command changes only this host. With --hosts it changes one host at a time, and stops at the first that fails.
 
     Example: quaestor apply --yes
     """
@@ -194,7 +197,7 @@ def read_for(directory: Path, *, former: Configuration | None = None) -> Reading
     """
     record = runtime_directory.read_system_record(directory)
     if record is None:
-        raise NotRunningError(f"the cluster {directory.name!r} has just ended")
+        raise NotRunningError(f"the cluster {directory.name!r} has just stopped")
     if runtime_directory.launcher_of(directory) is None:
         raise OperationError(
             f"the launcher of {directory.name!r} was killed, and reads nothing; start it again with: "
@@ -234,7 +237,7 @@ def confirm() -> None:
         click.exceptions.Exit: the user does not want it.
     """
     if not sys.stdin.isatty():
-        raise click.UsageError("there is no terminal to ask on whether to go on: say --yes")
+        raise click.UsageError("there is no terminal to ask for confirmation: add --yes")
     if not click.confirm("Go on?", err=True):
         click.echo("nothing was done", err=True)
         raise click.exceptions.Exit(ExitCode.FAILED)

@@ -36,8 +36,10 @@ def _faults(_context: click.Context, _parameter: click.Parameter, text: str | No
 
 @click.command
 @config_option
-@click.option("--minutes", type=click.FloatRange(min=0, min_open=True), default=10.0, show_default=True)
-@click.option("--seed", type=click.IntRange(min=0), help="The same seed gives the same plan. Default: a random one.")
+@click.option(
+    "--minutes", type=click.FloatRange(min=0, min_open=True), default=10.0, show_default=True, help="How long to run."
+)
+@click.option("--seed", type=click.IntRange(min=0), help="The same seed gives the same plan. Default: random.")
 @click.option(
     "--faults", callback=_faults, metavar="A,B,...", help=f"Kinds of faults: {', '.join(Fault)}. Default: all."
 )
@@ -49,7 +51,7 @@ def _faults(_context: click.Context, _parameter: click.Parameter, text: str | No
     "--report",
     type=click.Path(path_type=Path, dir_okay=False),
     metavar="FILE",
-    help="Also write the verdict to FILE, as JSON.",
+    help="Also write the result to FILE as JSON.",
 )
 def chaos(
     config_directory: Path | None,
@@ -60,10 +62,11 @@ def chaos(
     count: int | None,
     report: Path | None,
 ) -> int:
-    """Inject faults into a test cluster for some time, and check that it recovers.
+    """Inject faults into a test cluster, and check that it recovers.
 
-    The test cluster is a copy of the sample, or of the configuration in DIR, on free ports in a temporary folder; other
-    clusters are not touched. The exit code is 0 if the cluster passed all checks, otherwise 1.
+    The test cluster is a copy of the sample, or of the configuration in DIR. It runs on free ports in a temporary
+    directory, and does not affect other clusters. The command exits with 0 if the cluster passes all checks, and with 1
+    otherwise.
 
     Example: quaestor chaos --minutes 10 --seed 1
     """

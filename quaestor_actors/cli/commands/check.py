@@ -15,10 +15,10 @@ from quaestor_actors.cli.options import config_option, host_option
 @config_option
 @host_option
 def check(config_directory: Path | None, host: str | None) -> None:
-    """Check the configuration files of a cluster or of a balancer alone, and start nothing.
+    """Check the configuration files of a cluster or a standalone balancer. Start nothing.
 
-    It lists each fault with file:line:column; the exit code is 2 if there are any. If the cluster has several hosts, it
-    checks whether this machine has everything that its own host needs.
+    The command lists each error with file:line:column, and exits with 2 if there are any. In a cluster with several
+    hosts, it checks that this machine has everything that its own host needs.
 
     Example: quaestor check -c conf
     """

@@ -16,7 +16,7 @@ VARIABLE = "_QUAESTOR_COMPLETE"
 @click.argument("shell", type=click.Choice(SHELLS))
 @click.pass_context
 def completion(context: click.Context, shell: str) -> None:
-    """Print the script with which SHELL completes verbs, options, and names of the running cluster.
+    """Print the completion script for SHELL. It completes commands, options, and names in the running cluster.
 
     \b
     bash: eval "$(quaestor completion bash)"                          in ~/.bashrc

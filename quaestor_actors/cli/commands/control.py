@@ -26,13 +26,13 @@ selectors_argument = click.argument(
 
 def wait_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Give a verb the options for waiting until its members have reached their goals."""
-    no_wait = click.option("--no-wait", is_flag=True, help="End as soon as the cluster has got the command.")
+    no_wait = click.option("--no-wait", is_flag=True, help="Exit as soon as the cluster has received the command.")
     timeout = click.option(
         "--timeout",
         "timeout_s",
         type=Seconds(min=0, max=86400),
         metavar="S",
-        help="Seconds after which it waits no longer and ends with 124; the cluster goes on.",
+        help="Exit with 124 after this many seconds. The cluster continues the change.",
     )
     return no_wait(timeout(command))
 
@@ -70,8 +70,10 @@ def _or_default(timeout_s: float | None) -> float:
 def start(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
     """Start members that were stopped or given up, and put drained members back into discovery.
 
-    Members that serve go on. The command ends when all serve; after 60 s, or --timeout, it waits no longer. SELECTOR is
-    a member (Worker/2), an agent (Worker) or all; of several hosts on all of them, or on one (Worker/2@a3).
+    Members that are already serving keep running. The command waits until all members are serving. The default timeout
+    is 60 seconds.
+
+    SELECTOR is a member (Worker/2), an agent (Worker) or `all`. It covers all hosts unless you name one (Worker/2@a3).
 
     Example: quaestor start Worker/2
     """
@@ -89,10 +91,12 @@ def start(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeou
 @wait_options
 @cluster_option
 def stop(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
-    """Deregister members, let them finish their requests, and stop them. They stay stopped until started by hand.
+    """Deregister members, let them finish their requests, and stop them.
 
-    The command ends when they have stopped; after 60 s, or --timeout, it waits no longer. SELECTOR is a member
-    (Worker/2), an agent (Worker) or all; of several hosts on all of them, or on one (Worker/2@a3).
+    The members stay stopped until you start them. The command waits until they have stopped. The default timeout is 60
+    seconds.
+
+    SELECTOR is a member (Worker/2), an agent (Worker) or `all`. It covers all hosts unless you name one (Worker/2@a3).
 
     Example: quaestor stop Worker/2
     """
@@ -101,18 +105,24 @@ def stop(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout
 
 @click.command()
 @selectors_argument
-@click.option("--rolling", is_flag=True, help="At most maxUnavailable members of an agent at once, on each host.")
+@click.option(
+    "--rolling", is_flag=True, help="Restart at most maxUnavailable members of an agent at a time on each host."
+)
 @wait_options
 @cluster_option
 def restart(
     selectors: tuple[str, ...], name: str | None, *, rolling: bool, no_wait: bool, timeout_s: float | None
 ) -> None:
-    """Stop members in order, and start them again; start members that are stopped.
+    """Stop members gracefully, and start them again. Stopped members start too.
 
-    All members restart at once, or with --rolling one after the other: each waits until the replacement before it
-    serves. If a replacement does not serve, the remaining members go on as they are. The command ends when all serve;
-    after 60 s (with --rolling never), or --timeout, it waits no longer. SELECTOR is a member (Worker/2), an agent
-    (Worker) or all; of several hosts on all of them, or on one (Worker/2@a3); --rolling applies to each host by itself.
+    By default all members restart at once. With --rolling they restart one after another: each waits until the previous
+    replacement is serving. If a replacement does not serve, the remaining members keep running unchanged. Each host
+    does its own rolling restart.
+
+    The command waits until all members are serving. The default timeout is 60 seconds. With --rolling there is no
+    default timeout.
+
+    SELECTOR is a member (Worker/2), an agent (Worker) or `all`. It covers all hosts unless you name one (Worker/2@a3).
 
     Example: quaestor restart Worker --rolling
     """
@@ -126,11 +136,12 @@ def restart(
 @wait_options
 @cluster_option
 def drain(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
-    """Take members out of discovery: they stay up, finish their requests and get no new ones.
+    """Take members out of discovery. They keep running, finish their requests and get no new ones.
 
-    They stay drained through restarts, until `quaestor start` puts them back. The command ends when no request is
-    running; after 60 s, or --timeout, it waits no longer. SELECTOR is a member (Worker/2), an agent
-    (Worker) or all; of several hosts on all of them, or on one (Worker/2@a3).
+    They stay drained across restarts, until `quaestor start` puts them back. The command waits until no request is
+    running. The default timeout is 60 seconds.
+
+    SELECTOR is a member (Worker/2), an agent (Worker) or `all`. It covers all hosts unless you name one (Worker/2@a3).
 
     Example: quaestor drain Worker/2
     """
@@ -142,10 +153,12 @@ def drain(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeou
 @wait_options
 @cluster_option
 def run_now(selectors: tuple[str, ...], name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
-    """Run a job at once, and wait until it has ended. The exit code is 1 unless the run succeeds.
+    """Run a job now, and wait for its result.
 
-    If the job is running already, its overlappingRuns decides. A paused job runs, too. SELECTOR is a job (Backup); of
-    several hosts on all that run it, or on one (Backup@a3).
+    The command exits with 0 if the run succeeds, and with 1 otherwise. If the job is already running, its
+    overlappingRuns decides what happens. A paused job runs too.
+
+    SELECTOR is a job (Backup). It covers all hosts that run the job unless you name one (Backup@a3).
 
     Example: quaestor run-now Backup
     """

@@ -131,20 +131,20 @@ def _await_start(spec: ClusterSpec, pid: int, *, news: int, log: Path, begins_at
     try:
         ready, _, _ = select.select([news, ended], [], [], patience_s)
     except KeyboardInterrupt:
-        click.echo(f"quaestor: {spec.name} goes on in the background (pid {pid}); its log is {log}", err=True)
+        click.echo(f"quaestor: {spec.name} keeps running in the background (pid {pid}); its log is {log}", err=True)
         return ExitCode.INTERRUPTED
     # The end of the launcher closes the pipe, too; then there is nothing to read.
     if news in ready and (status := os.read(news, 4096).decode(errors="replace")):
         base = runtime_directory.base_directory(os.environ)
         click.echo(
             f"quaestor: {spec.name} runs in the background (pid {pid}): {status}; its log is {log}. "
-            f"`{command_for('status', base, spec.name)}` shows it, `{command_for('down', base, spec.name)}` ends it",
+            f"`{command_for('status', base, spec.name)}` shows it, `{command_for('down', base, spec.name)}` stops it",
             err=True,
         )
         return ExitCode.OK
     if not ready:
         raise OperationError(
-            f"{spec.name} (pid {pid}) did not start within {patience_s:g} s, and goes on trying; its log is {log}"
+            f"{spec.name} (pid {pid}) did not start within {patience_s:g} s, and keeps trying; its log is {log}"
         )
     _, status_of_process = os.waitpid(pid, 0)
     with log.open(encoding="utf-8", errors="replace") as file:

@@ -129,9 +129,9 @@ def _instead_of(service: str, services: Collection[str]) -> str:
 @click.command
 @click.argument("service", shell_complete=service_names)
 @click.option(
-    "--top", type=click.IntRange(min=1), metavar="N", help="The N best locations, as a client would get them."
+    "--top", type=click.IntRange(min=1), metavar="N", help="Show the N best locations, as a client would get them."
 )
-@click.option("--all", "wants_all", is_flag=True, help="All locations, by address. The default.")
+@click.option("--all", "wants_all", is_flag=True, help="Show all locations, sorted by address. This is the default.")
 @click.option("--scope", default="", metavar="NAME", help="Scope of the service. Default: none.")
 @click.option(
     "--address",
@@ -153,10 +153,10 @@ def discover(
     access: Access,
     output: Output,
 ) -> int:
-    """Ask the balancer where SERVICE is: the locations that clients get now.
+    """Ask the balancer where SERVICE is, and show the locations that clients get now.
 
-    With --top the answer is ranked, and the balancer expects requests to these locations, as from any client. Without
-    --top the question changes nothing. The exit code is 5 if there is no location.
+    With --top the balancer ranks the locations and expects requests to them, as it does for any client. Without --top
+    the command does not affect the balancer. The command exits with 5 if there is no location.
 
     Example: quaestor discover Worker --top 1
     """

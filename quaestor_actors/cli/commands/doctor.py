@@ -39,11 +39,11 @@ _COLUMNS: tuple[Column[Finding], ...] = (
 @host_option
 @output_options_of_constants
 def doctor(config_directory: Path | None, host: str | None, output: Output) -> int:
-    """Find problems with the clusters of this machine: what is wrong, where, and how to mend it. It changes nothing.
+    """Find problems with the clusters on this machine. Change nothing.
 
-    It looks for remains of killed clusters, clusters that do not answer, libraries that are too old, and problems of
-    groups that services here have joined; with a configuration also for problems with ports, secrets, etcd, clocks and
-    limits. The exit code is 3 if it finds any.
+    Each finding says what is wrong, where, and how to fix it. The command looks for leftovers of killed clusters,
+    clusters that do not answer, outdated libraries, and problems in the groups that local services have joined. With a
+    configuration it also checks ports, secrets, etcd, clocks and limits. It exits with 3 if it finds a problem.
 
     Example: quaestor doctor -c conf
     """
@@ -84,7 +84,7 @@ def _read(directory: Path | None, host: str | None) -> tuple[Reading | None, Fin
         if _MISSING not in str(error):
             first = str(error).splitlines()[0]
             options = (*(("-c", str(directory)) if directory else ()), *(("--host", host) if host else ()))
-            remedy = f"{shlex.join(('quaestor', 'check', *options))} lists all its faults"
+            remedy = f"{shlex.join(('quaestor', 'check', *options))} lists all its errors"
             where = "the configuration" if directory is None else str(directory)
             found = Finding(check="configuration", severity=Severity.ERROR, what=first, where=where, remedy=remedy)
             return None, found

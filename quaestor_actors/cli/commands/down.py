@@ -31,22 +31,23 @@ QUIET_S = 1.0
 
 
 @click.command()
-@click.option("--members", "with_members", is_flag=True, help="Also end the members that would run on without it.")
-@click.option("--force", is_flag=True, help="End members at once, whatever they are doing.")
+@click.option("--members", "with_members", is_flag=True, help="Also stop the members that would keep running.")
+@click.option("--force", is_flag=True, help="Kill members at once, even if they are busy.")
 @click.option(
     "--timeout",
     "timeout_s",
     type=Seconds(min=0, max=86400),
     metavar="S",
-    help="Seconds after which it waits no longer and ends with 124; the cluster goes on ending. Default: no limit.",
+    help="Exit with 124 after this many seconds. The cluster continues to stop. Default: no limit.",
 )
 @cluster_option
 def down(name: str | None, *, with_members: bool, force: bool, timeout_s: float | None) -> None:
-    """End a running cluster on this machine, as Ctrl+C in its terminal does.
+    """Stop a running cluster on this machine, as Ctrl+C in its terminal does.
 
-    Members with `clusterShutdownAction: Kill` finish their requests and end with it. All others run on, and the next
-    `quaestor cluster` takes them over; --members ends them, too, and also members that an ended cluster has left. Of
-    several hosts it ends this one.
+    Members with `clusterShutdownAction: Kill` finish their requests and stop with the cluster. All other members keep
+    running, and the next `quaestor cluster` adopts them. --members stops them too, even after the cluster has stopped.
+
+    In a cluster with several hosts, the command stops only this host.
 
     Example: quaestor down --members
     """
@@ -66,7 +67,7 @@ class _Wait:
     deadline: float | None
     quiet_until: float = field(default_factory=lambda: time.monotonic() + QUIET_S)
     progress: Progress = field(default_factory=progress_on_stderr)
-    goes_on: str = "nothing has been asked to end yet"
+    goes_on: str = "nothing has been asked to stop yet"
     """What happens without the command."""
 
     def show(self, what: str, next_step: str = "") -> None:
@@ -100,7 +101,7 @@ def _down(name: str | None, wait: _Wait, *, with_members: bool, force: bool) -> 
     hints = _hints(directory)
 
     def asked() -> None:
-        wait.goes_on = f"{directory.name} goes on ending, and `quaestor down` waits for it again"
+        wait.goes_on = f"{directory.name} continues to stop, and `quaestor down` waits for it again"
 
     ending = EndOfCluster(directory=directory, with_members=with_members, force=force, waiting=wait.show, asked=asked)
     has_left = ending.follow()
@@ -127,8 +128,8 @@ def _hints(directory: Path) -> list[str]:
         if here := own_host(directory):
             others = [host.name for host in fetch_every_host(directory).hosts if host.state == "joined"]
             if others:
-                goes = "goes" if len(others) == 1 else "go"
-                found.append(f"only {here} has ended; {listed(others)} {goes} on until `quaestor down` there")
+                keeps = "keeps" if len(others) == 1 else "keep"
+                found.append(f"only {here} has stopped; {listed(others)} {keeps} running until `quaestor down` there")
     return found
 
 

@@ -26,7 +26,7 @@ from quaestor_actors.errors import NotRunningError, OperationError
 
 @click.command()
 @click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=subject_names)
-@click.option("-f", "--follow", "is_followed", is_flag=True, help="Then show new events until Ctrl+C.")
+@click.option("-f", "--follow", "is_followed", is_flag=True, help="Keep showing new events until Ctrl+C.")
 @period_options
 @click.option(
     "-n",
@@ -35,7 +35,7 @@ from quaestor_actors.errors import NotRunningError, OperationError
     "count",
     type=click.IntRange(min=0),
     metavar="N",
-    help=f"Only the newest N. Default: {EVENTS}, with --since or --until all.",
+    help=f"Show only the newest N events. Default: {EVENTS}, or all with --since or --until.",
 )
 @cluster_option
 @output_options_of_constants
@@ -48,10 +48,10 @@ def events(
     is_followed: bool,
     count: int | None,
 ) -> None:
-    """Show what has happened to members, agents, actors, the registry, locations, the cluster, and groups of services.
+    """Show the events of members, agents, actors, the registry, locations, the cluster and groups.
 
-    SELECTOR is a member (Worker/2), an agent with its members and actors (Worker, Worker/*), an actor, or a group of
-    services or one of its members (shop, shop/server_a); of several hosts on all of them, or on one (Worker/2@a3).
+    SELECTOR is a member (Worker/2), an agent with its members and actors (Worker, Worker/*), an actor, a group (shop)
+    or a member of a group (shop/server_a). It covers all hosts unless you name one (Worker/2@a3).
 
     Example: quaestor events Worker/2 --since 10m
     """

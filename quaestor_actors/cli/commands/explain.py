@@ -20,12 +20,13 @@ from quaestor_actors.errors import NotRunningError, OperationError
 @cluster_option
 @output_options
 def explain(who: str | None, name: str | None, output: Output) -> None:
-    """Show the state of a member, the reason, its last health check, the next step, its events and its last output.
+    """Show a member's state, the reason, its last health check, the next step, its events and its last output.
 
-    MEMBER is a member (Worker/2), an agent (Worker) or an actor (Thermometer); on another host Worker/2@a3. It may also
-    be a service (Greeter), with its locations and xDS clients; or a group of services (shop) or one of its members
-    (shop/server_a), with the leader, and why that leads.
-    Without MEMBER it shows the member whose failure matters most.
+    MEMBER is a member (Worker/2), an agent (Worker) or an actor (Thermometer). To name another host, write Worker/2@a3.
+    Without MEMBER, the command shows the member with the most serious failure.
+
+    For a service (Greeter), it shows the locations and the xDS clients. For a group (shop) or a member of a group
+    (shop/server_a), it shows the leader and why it leads.
 
     Example: quaestor explain Worker/2
     """

@@ -63,10 +63,10 @@ def health_listing(verdict: HealthAnswer) -> ShownList[HealthAnswer]:
 @server_options
 @output_options
 def health(address: str, service: str, access: Access, output: Output) -> int:
-    """Ask the server at ADDRESS (HOST:PORT) whether it serves, by the protocol grpc.health.v1.
+    """Ask the server at ADDRESS (HOST:PORT) whether it is serving, using grpc.health.v1.
 
-    Without SERVICE the answer is about the server as a whole. The exit code is 0 for SERVING, 3 for NOT_SERVING and
-    UNKNOWN, and 1 if the server is unreachable.
+    Without SERVICE, the command checks the server as a whole. It exits with 0 for SERVING, with 3 for NOT_SERVING or
+    UNKNOWN, and with 1 if the server is unreachable.
 
     Example: quaestor health localhost:5161 Worker
     """

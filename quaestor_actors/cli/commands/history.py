@@ -18,15 +18,17 @@ from quaestor_actors.core.operator.history import Entry, Past
 @click.command()
 @click.argument("number", type=click.IntRange(min=1), required=False)
 @click.argument("file", required=False)
-@click.option("--files", "prints_file", is_flag=True, help="Print the file of NUMBER exactly as it was.")
+@click.option("--files", "prints_file", is_flag=True, help="Print the file of configuration NUMBER exactly as it was.")
 @cluster_option
 @output_options
 def history(number: int | None, file: str | None, name: str | None, output: Output, *, prints_file: bool) -> None:
-    """Show the configurations that were in force: when, by whom, how they turned out, and what they changed.
+    """Show the configurations that were in force: when, who applied them, the result, and what they changed.
 
-    With NUMBER it shows one of them, and the difference of its files to the last good ones before it, with masks over
-    values that may be secrets. With --files it prints the file itself, so `> quaestor.cluster.config.yml` brings it
-    back; FILE chooses one of several.
+    With NUMBER, the command shows one configuration and how its files differ from the last good ones before it. It
+    masks values that may be secrets.
+
+    With --files it prints the file itself, so `> quaestor.cluster.config.yml` restores it. If the configuration has
+    several files, FILE selects one.
 
     Example: quaestor history 7
     """

@@ -52,7 +52,7 @@ def carry_out(this: Round, confirm: Callable[[], None] | None) -> None:
         why, code = "", ExitCode.INTERRUPTED
         if isinstance(error, TimeoutError):
             why, code = f"after {this.timeout_s:g} s ", ExitCode.TIMED_OUT
-        click.echo(f"quaestor: {why}{where} goes on with the change; {_rest(this.order, faults, where)}", err=True)
+        click.echo(f"quaestor: {why}{where} continues the change; {_rest(this.order, faults, where)}", err=True)
         raise click.exceptions.Exit(code) from None
     finally:
         progress.clear()
@@ -69,7 +69,7 @@ def _rest(order: tuple[str, ...], faults: Mapping[str, str], present: str) -> st
     parts = [f"{', '.join(unchanged)}: not changed"] if unchanged else []
     if changed:
         back = quaestor("rollback", "--hosts", ",".join(changed))
-        parts.append(f"{', '.join(changed)}: changed; `{back}` brings the former configuration back")
+        parts.append(f"{', '.join(changed)}: changed; `{back}` restores the previous configuration")
     return "; ".join(parts) or "there is no other host"
 
 

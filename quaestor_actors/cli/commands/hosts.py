@@ -14,9 +14,10 @@ from quaestor_actors.cli.options import cluster_option
 @cluster_option
 @output_options
 def hosts(name: str | None, output: Output) -> None:
-    """Show the hosts of a running cluster: their state, since when, how many members serve, and which one coordinates.
+    """Show the hosts of a running cluster: their state, since when, how many members serve, and the coordinator.
 
-    A host is here (this one), joined, awaited (not heard since this one began to listen) or lost.
+    A host is `here` (this host), `joined`, `awaited` or `lost`. An awaited host has been silent since this host started
+    to listen.
 
     Example: quaestor hosts -w
     """

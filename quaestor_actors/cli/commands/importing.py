@@ -21,9 +21,9 @@ KINDS = ("supervisord", "pm2", "procfile", "process-compose", "systemd", "docker
     "kind",
     type=click.Choice(KINDS, case_sensitive=False),
     metavar="TOOL",
-    help=f"{', '.join(KINDS)}. Default: name and content of the files tell.",
+    help=f"{', '.join(KINDS)}. Default: detected from the files' names and contents.",
 )
-@click.option("--name", metavar="NAME", help="Name of the cluster. Default: that of the project, or of its folder.")
+@click.option("--name", metavar="NAME", help="Name of the cluster. Default: the name of the project or its directory.")
 @click.option("--env", "profile", default="", metavar="NAME", help="For pm2: add the variables of env_NAME.")
 @force_option
 @click.argument("files", nargs=-1, required=True, type=click.Path(path_type=Path, readable=False), metavar="FILE...")
@@ -32,8 +32,8 @@ def import_(
 ) -> None:
     """Write a configuration from the files of supervisord, pm2, foreman, process-compose, systemd or docker-compose.
 
-    It keeps their comments, lists each setting that has no counterpart, and ends with `quaestor check`, whose exit code
-    it has. It runs nothing from the files. FILE may be a folder.
+    The command keeps the comments, and lists each setting that has no equivalent. Then it runs `quaestor check`, and
+    exits with the same code. It runs nothing from the files. FILE may be a directory.
 
     Example: quaestor import /etc/supervisor/supervisord.conf -c /etc/quaestor
     """
@@ -80,4 +80,4 @@ def _write(file: Path, text: str, *, is_private: bool) -> None:
         finally:
             new.unlink(missing_ok=True)
     except OSError as error:
-        raise OperationError(f"cannot write {file}: {error.strerror}; name another folder with -c") from error
+        raise OperationError(f"cannot write {file}: {error.strerror}; name another directory with -c") from error

@@ -62,10 +62,10 @@ class _CommandLast(click.Command):
     "services",
     multiple=True,
     metavar="NAME",
-    help="A gRPC service of the program, to check and to balance; may be repeated.",
+    help="A gRPC service of the program to check and balance. Can be repeated.",
 )
 @click.option(
-    "--count", type=click.IntRange(1, MOST_MEMBERS), default=1, show_default=True, help="How many processes to run."
+    "--count", type=click.IntRange(1, MOST_MEMBERS), default=1, show_default=True, help="Number of members to run."
 )
 @directory_option
 @force_option
@@ -73,8 +73,8 @@ class _CommandLast(click.Command):
 def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, directory: Path, force: bool) -> None:
     """Write a configuration that runs COMMAND, with comments on the keys that most services need.
 
-    {Port} in COMMAND stands for the port of each process. A program that takes its port from a variable gets it so:
-    -- PORT={Port} node server.js. With --service, clients find the program through the balancer.
+    {Port} in COMMAND stands for the port of each member. If the program reads its port from a variable, write: --
+    PORT={Port} node server.js. With --service, clients find the program through the balancer.
 
     Example: quaestor init --service Greeter --count 3 -- python server.py {Port}
     """
@@ -99,7 +99,7 @@ def init(command: tuple[str, ...], *, services: tuple[str, ...], count: int, dir
         file.write_text(starter_text(starter), encoding="utf-8")
     except OSError as error:
         raise OperationError(f"cannot write {error.filename}: {error.strerror}") from error
-    click.echo(f"wrote {directory / file.name}{', in a new folder' if is_new else ''}")
+    click.echo(f"wrote {directory / file.name}{', in a new directory' if is_new else ''}")
     where = option_for(directory)
     click.echo(f"next: `quaestor cluster{where}` runs it, and `quaestor status` shows it", err=True)
 

@@ -117,7 +117,7 @@ def _running(service: Service) -> Lines:
         "# Only the launcher reports the state of the service, not its members.",
         "NotifyAccess=main",
         f"ExecStart={quoted_program(str(service.command))} {arguments}",
-        "# SIGHUP reads the configuration again; a faulty one is reported and changes nothing.",
+        "# SIGHUP reads the configuration again; one with errors is reported and changes nothing.",
         "ExecReload=/bin/kill -HUP $MAINPID",
         "# Members start here unless their agent has a workingDirectory.",
         f"WorkingDirectory={directory_value(str(service.directory))}",
@@ -130,7 +130,7 @@ def _identity(service: Service) -> Lines:
         return []
     return [
         f"User={_literal(service.run_as)}",
-        "# Its files stay when the service stops: with them the next start finds the members that run on.",
+        "# Its files stay when the service stops. The next start uses them to find the members that keep running.",
         f"RuntimeDirectory={service.folder}",
         "RuntimeDirectoryMode=0700",
         "RuntimeDirectoryPreserve=yes",
@@ -145,7 +145,7 @@ def _keeping(service: Service) -> Lines:
     ended = [agent.agent_type for agent in service.spec.agents if agent.shutdown_action is ShutdownAction.KILL]
     return [
         "# Only the launcher gets the signal. It stops, in order, the members whose clusterShutdownAction is Kill",
-        f"# ({', '.join(ended) or 'none here'}); the others run on, and the next start adopts them.",
+        f"# ({', '.join(ended) or 'none here'}); the others keep running, and the next start adopts them.",
         "KillMode=process",
         f"# With this configuration members have {stopped_s:g} s to finish requests and to end. Then the launcher",
         "# kills them; systemd kills the launcher only if that hangs.",
@@ -153,11 +153,11 @@ def _keeping(service: Service) -> Lines:
         "# Exit code 0 means that the cluster has done its work (autoShutdown), or was stopped: no restart.",
         "Restart=on-failure",
         f"RestartSec={RESTART_PAUSE_S}",
-        "# A faulty configuration (2), or a port or name in use (5), would fail again. What may still come, such as",
-        "# a program on a disk that is mounted late, never leads to exit code 2.",
+        "# A configuration error (2), or a port or name in use (5), would fail again. Something that may appear later,",
+        "# such as a program on a disk that is mounted late, never causes exit code 2.",
         f"RestartPreventExitStatus={int(ExitCode.USAGE)} {int(ExitCode.CONFLICT)}",
         "# The launcher resets the watchdog while its actors answer. If they hang, systemd kills the launcher and",
-        "# starts it again; members run on. SIGKILL, because a core dump would contain the cluster's cookie.",
+        "# starts it again. Members keep running. It uses SIGKILL, because a core dump would contain the cookie.",
         f"WatchdogSec={WATCHDOG_S}",
         "WatchdogSignal=SIGKILL",
         "# If the kernel kills a member for its memory, the agent restarts it. The default stops the whole service.",
@@ -193,7 +193,7 @@ def _groups(service: Service) -> Lines:
         "# Members with memoryLimitMegabytes or cpuLimit get control groups below that of the service.",
         DELEGATE,
         "# The kernel lets systemd start the next launcher only in a group that gives no controllers to its children.",
-        "# So members that run on have no limits until the next launcher, which sets them again.",
+        "# So members that keep running have no limits until the next launcher, which sets them again.",
         f"ExecStopPost=-/bin/sh -c '{RELEASE_GROUP}'",
     ]
 
@@ -242,7 +242,7 @@ def _plain(path: Path) -> Path:
     text = str(path)
     if not text.isprintable():
         raise OperationError(
-            f"a unit file cannot contain {text!r}: rename the folder or file with unprintable characters"
+            f"a unit file cannot contain {text!r}: rename the directory or file with unprintable characters"
         )
     return path
 
@@ -333,7 +333,7 @@ def _default_path(name: str, *, per_user: bool) -> Path:
     config = os.environ.get("XDG_CONFIG_HOME")
     if not config:
         if (home := home_of(os.environ)) is None:
-            raise OperationError("this user has no home folder for units: choose a file with --output")
+            raise OperationError("this user has no home directory for units: choose a file with --output")
         config = str(home / ".config")
     return Path(config) / "systemd" / "user" / f"{name}.service"
 
@@ -410,15 +410,17 @@ def _existing_user(_context: click.Context, _parameter: click.Parameter, value: 
 @click.command("install-service")
 @config_option
 @click.option("--name", callback=_unit_name, help="Name of the service. Default: quaestor-CLUSTER.")
-@click.option("--user", "per_user", is_flag=True, help="Install for your own service manager, not the system's.")
-@click.option("--run-as", metavar="USER", callback=_existing_user, help="User of a system service. Default: root.")
+@click.option("--user", "per_user", is_flag=True, help="Install a user service instead of a system service.")
+@click.option(
+    "--run-as", metavar="USER", callback=_existing_user, help="User that runs a system service. Default: root."
+)
 @click.option(
     "--output",
     type=click.Path(path_type=Path, allow_dash=True),
     metavar="FILE",
-    help="File to write; - is standard output. Default: in systemd's folder.",
+    help="File to write, or - for standard output. Default: a file in systemd's unit directory.",
 )
-@click.option("--force", is_flag=True, help="Replace a file that is different.")
+@click.option("--force", is_flag=True, help="Replace an existing file that differs.")
 def install_service(
     *,
     config_directory: Path | None,
@@ -428,9 +430,9 @@ def install_service(
     output: Path | None,
     force: bool,
 ) -> None:
-    """Write the systemd unit file of a cluster, or of a balancer alone.
+    """Write the systemd unit file for a cluster or a standalone balancer.
 
-    It checks the configuration first. It starts nothing, but prints the commands that do.
+    The command checks the configuration first. It does not start the service, but prints the commands that do.
 
     Example: quaestor install-service -c /etc/quaestor
     """

@@ -39,7 +39,7 @@ log_format_option = click.option(
     show_default=True,
     envvar=LOG_FORMAT_VARIABLE,
     show_envvar=True,
-    help="Print events as lines for people, or as one JSON object a line.",
+    help="Print events as text, or as one JSON object per line.",
 )
 
 
@@ -47,7 +47,7 @@ detach_option = click.option(
     "-d",
     "--detach",
     is_flag=True,
-    help="Run in the background; return when all members serve, or the start has failed.",
+    help="Run in the background. Return when all members are serving or the start has failed.",
 )
 
 
@@ -157,10 +157,12 @@ def _print_remarks(remarks: tuple[str, ...], console: Console) -> None:
 def cluster(config_directory: Path | None, host: str | None, detach: bool, log_format: str) -> int:  # noqa: FBT001 - click's signature
     """Run a cluster in the foreground until Ctrl+C or SIGTERM.
 
-    It starts every agent of quaestor.cluster.config.yml, keeps the members serving, and balances them if there is a
-    LoadBalancer agent. A second Ctrl+C ends members at once. If the cluster has several hosts, start it on each of them
-    with the same files; a host runs the agents that are not pinned to others. With --detach it runs in the background:
-    `quaestor down` ends it.
+    The command starts every agent in quaestor.cluster.config.yml and keeps the members serving. It balances them if
+    there is a LoadBalancer agent. A second Ctrl+C kills members at once. With --detach the cluster runs in the
+    background, and `quaestor down` stops it.
+
+    If the cluster has several hosts, run the command on each host with the same files. A host runs every agent except
+    those pinned to other hosts.
 
     Example: quaestor cluster -c conf
     """
@@ -177,7 +179,7 @@ def cluster(config_directory: Path | None, host: str | None, detach: bool, log_f
 def load_balancer(config_directory: Path | None, detach: bool, log_format: str) -> int:  # noqa: FBT001 - likewise
     """Run only the balancer, in the foreground until Ctrl+C or SIGTERM.
 
-    It balances the Worker agents of quaestor.loadbalancer.config.yml, but neither starts nor stops them.
+    It balances the Worker agents in quaestor.loadbalancer.config.yml. It does not start or stop them.
 
     Example: quaestor load-balancer -c conf
     """

@@ -98,10 +98,10 @@ def _fields(load: Load) -> dict[str, Any]:
 @server_options
 @output_options
 def load(address: str, service: str, scope: str, access: Access, output: Output) -> None:
-    """Ask the server at ADDRESS (HOST:PORT) how busy it is with SERVICE.
+    """Ask the server at ADDRESS (HOST:PORT) how busy SERVICE is.
 
-    The balancer ranks services by LOAD: the rate that the service reports, otherwise its requests per capacity.
-    HOST-CPU and HOST-MEMORY are those of the whole machine.
+    The balancer ranks services by LOAD. LOAD is the rate that the service reports. If it reports none, LOAD is its
+    requests divided by its capacity. HOST-CPU and HOST-MEMORY refer to the whole machine.
 
     Example: quaestor load localhost:5161 Worker
     """

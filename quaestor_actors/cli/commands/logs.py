@@ -29,7 +29,7 @@ _AT_ONCE = 65536
 
 @click.command()
 @click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=selector_names)
-@click.option("-f", "--follow", "is_followed", is_flag=True, help="Then show new lines until Ctrl+C.")
+@click.option("-f", "--follow", "is_followed", is_flag=True, help="Keep showing new lines until Ctrl+C.")
 @click.option(
     "-n",
     "--lines",
@@ -37,9 +37,10 @@ _AT_ONCE = 65536
     "count",
     type=click.IntRange(min=0),
     metavar="N",
-    help=f"Only the last N of each member. Default: {LINES}; of all members {FEW_LINES}; with --since or --until all.",
+    help=f"Show only the last N lines of each member. Default: {LINES}, or {FEW_LINES} without SELECTOR, "
+    "or all with --since or --until.",
 )
-@click.option("--all", "is_all", is_flag=True, help="All lines that are kept.")
+@click.option("--all", "is_all", is_flag=True, help="Show all stored lines.")
 @period_options
 @click.option(
     "-t",
@@ -47,7 +48,7 @@ _AT_ONCE = 65536
     "--timestamps",
     "has_times",
     default=None,
-    help="Begin each line with its time. Default: in a terminal.",
+    help="Start each line with its time. Default: only in a terminal.",
 )
 @click.option(
     "-o",
@@ -56,7 +57,7 @@ _AT_ONCE = 65536
     type=click.Choice(["text", "json"], case_sensitive=False),
     default="text",
     show_default=True,
-    help="With json each line is an object: time, member, text.",
+    help="With json, each line is an object with time, member and text.",
 )
 @cluster_option
 def logs(
@@ -70,12 +71,13 @@ def logs(
     has_times: bool | None,
     form: str,
 ) -> None:
-    """Show the standard output and standard error of members, rotated files included.
+    """Show the standard output and standard error of members, including rotated files.
 
-    SELECTOR is a member (Worker/2) or an agent (Worker, Worker/*), of several hosts on all of them, or on one
-    (Worker/2@a3); without any it shows the last lines of all members. Lines of several members come in the order of
-    their times, and begin with the members' names. Members write their files themselves, and quaestor looks at them
-    every second: a time is that of the last write in the same second.
+    SELECTOR is a member (Worker/2) or an agent (Worker, Worker/*). It covers all hosts unless you name one
+    (Worker/2@a3). Without SELECTOR, the command shows the last lines of all members.
+
+    Lines of several members are sorted by time, and start with the member's name. Members write their log files
+    directly, and quaestor checks the files every second. So a line gets the time of the last write in the same second.
 
     Example: quaestor logs Worker/2 --since 03:15
     """

@@ -74,15 +74,15 @@ _COLUMNS: tuple[Column[NotifyRow], ...] = (
 
 
 @click.command
-@click.option("--test", "is_test", is_flag=True, help="Send a trial message to each of them.")
+@click.option("--test", "is_test", is_flag=True, help="Send a test message to each receiver.")
 @config_option
 @host_option
 @output_options_of_constants
 def notify(config_directory: Path | None, host: str | None, output: Output, *, is_test: bool) -> int:
-    """Show who hears of incidents: of which open ones they know, and how many messages wait for them.
+    """Show the receivers of incidents: which open incidents each knows of, and how many messages are waiting.
 
-    With --test it sends each of them a message that nothing is wrong, and shows whether it has arrived. The exit code
-    is 1 if one has not.
+    With --test, the command sends each receiver a test message. The TRIAL column shows whether it arrived. The command
+    exits with 1 if a message did not arrive.
 
     Example: quaestor notify --test
     """

@@ -19,14 +19,16 @@ from quaestor_actors.cli.lists.peers import NO_MEMBER, peers_list
 from quaestor_actors.errors import NotRunningError
 
 
-@click.command("hand-over", short_help="Have another member lead.")
+@click.command("hand-over", short_help="Make another member the leader.")
 @click.argument("group", shell_complete=group_names)
 @click.argument("member", required=False, shell_complete=peer_names)
 def hand_over(group: str, member: str | None) -> None:
-    """Have the leader of GROUP end its work, and wait until MEMBER leads, or else the next in line.
+    """Make the leader of GROUP end its work, and wait until MEMBER leads.
 
-    The command prints the new leader. If the leader's work has not ended after 10 s, the exit code is 124, and the next
-    member leads as soon as it ends. A member of the group must run on this machine; the leader may be on any.
+    Without MEMBER, the next member in line takes over. The command prints the new leader. If the leader's work has not
+    ended after 10 seconds, the command exits with 124. The next member then leads as soon as the work ends.
+
+    A member of the group must run on this machine. The leader can run on any machine.
 
     Example: quaestor peers hand-over shop server_b
     """
@@ -70,9 +72,9 @@ def _first_words(context: click.Context, parameter: click.Parameter, incomplete:
 @click.argument("group", required=False, shell_complete=_first_words)
 @output_options
 def peers(group: str | None, output: Output) -> None:
-    """Show the groups that services here have joined: members on all hosts, the leader, and the metadata.
+    """Show the groups that local services have joined: the members on all hosts, the leader, and the metadata.
 
-    SINCE is the time for which a leader leads, and for which any other member has been in the group.
+    For the leader, SINCE is how long it has led. For other members, it is how long they have been in the group.
 
     Example: quaestor peers shop
     """

@@ -39,10 +39,11 @@ def plan(
     name: str | None,
     output: Output,
 ) -> None:
-    """Show what the configuration files would change in the running cluster, and change nothing.
+    """Show what the configuration files would change in the running cluster. Change nothing.
 
-    The launcher makes these changes when its files change, or at SIGHUP. With --watch the command reads the files again
-    each time. With --hosts, each of these hosts reads its own files, or with --carry those of this host.
+    The launcher makes these changes when its files change or when it gets SIGHUP. With --watch, the command reads the
+    files again at each refresh. With --hosts, each host reads its own files. With --carry, each host reads the files of
+    this host instead.
 
     Example: quaestor plan -c conf
     """

@@ -52,7 +52,7 @@ store_option = click.option(
     "config_directory",
     type=click.Path(path_type=Path),
     metavar="DIR",
-    help="Folder of the configuration that names the etcd to ask. Default: ask the running cluster.",
+    help="Directory of the configuration that names the etcd to ask. Default: ask the running cluster.",
 )
 
 
@@ -77,7 +77,7 @@ def _find_place(config_directory: Path | None, name: str | None) -> tuple[Place,
         try:
             return running_cluster(name), None
         except NotRunningError as error:
-            raise NotRunningError(f"{error}, or name the folder of a configuration with an etcd: -c DIR") from error
+            raise NotRunningError(f"{error}, or name the directory of a configuration with an etcd: -c DIR") from error
     if name is not None:
         raise click.UsageError("-c names an etcd, --cluster a running cluster: give only one of them")
     spec = Reader(read_leading, config_directory).result().spec
@@ -88,9 +88,9 @@ def _find_place(config_directory: Path | None, name: str | None) -> tuple[Place,
 def registry() -> None:
     """Show the registered services with their owners and leases, follow changes, or remove an entry.
 
-    With -c, the etcd in that configuration answers; no cluster has to run here. Without -c, or if the configuration has
-    no etcd, the running cluster answers: it shows the services that its balancers know, but neither owners nor leases
-    of services that other clusters have registered in the etcd.
+    With -c, the command asks the etcd in that configuration, and needs no running cluster. Without -c, or if the
+    configuration has no etcd, it asks the running cluster. The cluster shows the services that its balancers know. It
+    does not show owners or leases for services that other clusters have registered in etcd.
 
     Example: quaestor registry list -c /etc/quaestor
     """
@@ -101,11 +101,11 @@ def registry() -> None:
 @cluster_option
 @output_options
 def list_(config_directory: Path | None, name: str | None, output: Output) -> None:
-    """Show the registered services, their owners, the time left of their leases, and whether they serve.
+    """Show the registered services, their owners, the time left on their leases, and whether they are serving.
 
-    An entry vanishes when its lease ends, soon after its owner has ended. Entries of the C# original have no lease, and
-    stay until they are removed. For HEALTH, the command asks all services at once, by gRPC's health protocol; a server
-    has 2 s to answer.
+    An entry disappears when its lease expires, soon after its owner stops. Entries of the C# original have no lease,
+    and stay until someone removes them. For HEALTH, the command sends a gRPC health check to all services at once. Each
+    server has 2 seconds to answer.
 
     Example: quaestor registry list -c conf -o json
     """
@@ -167,13 +167,13 @@ def _source_notes(directory: Path) -> tuple[str, ...]:
     type=FormType(Form.TABLE, Form.JSON),
     default=Form.TABLE.value,
     show_default=True,
-    help="Lines for people, or lines of JSON.",
+    help="Print text, or one JSON object per line.",
 )
 def watch(config_directory: Path | None, name: str | None, form: Form) -> None:
     """Show the registered services, and then a line for every change, until Ctrl+C.
 
-    + is a new entry, - a removed one, ~ one with another owner. After an outage it shows the missed changes, and goes
-    on. A running cluster is asked twice a second.
+    + marks a new entry, - a removed entry, and ~ an entry with a new owner. After an outage, the command shows the
+    missed changes and continues. If it asks a running cluster, it does so twice a second.
 
     Example: quaestor registry watch -c conf
     """
@@ -203,9 +203,11 @@ def _say(text: str) -> None:
 @click.argument("what", nargs=-1, required=True, metavar="SERVICE HOST:PORT | KEY")
 @click.option("--scope", metavar="NAME", help="Scope of the entry. Default: none.")
 @click.option(
-    "--tls/--no-tls", "use_tls", default=None, help="The entry with TLS, or the one without; needed if there are both."
+    "--tls/--no-tls", "use_tls", default=None, help="Select the entry with or without TLS. Required if both exist."
 )
-@click.option("--force", is_flag=True, help="Remove it although its owner still runs, and may register it again.")
+@click.option(
+    "--force", is_flag=True, help="Remove the entry even if its owner still runs. The owner may register it again."
+)
 @store_option
 @cluster_option
 def remove_(
@@ -217,7 +219,7 @@ def remove_(
     config_directory: Path | None,
     name: str | None,
 ) -> None:
-    """Remove one entry, whose owner has gone, from the etcd in the configuration.
+    """Remove an entry whose owner is gone from the etcd in the configuration.
 
     Name the entry by SERVICE and HOST:PORT, as `list` shows them, or by its KEY, as `list -o json` shows it.
 
@@ -243,7 +245,7 @@ def _no_store_to_change(directory: Path) -> str:
             f"the registry of {directory.name} is in the cluster's own memory, and has only members that serve: to "
             "remove one, stop the member or change the configuration"
         )
-    return f"the registry of {directory.name} is in {registry_view.store}: name the folder of its configuration with -c"
+    return f"the registry of {directory.name} is in {registry_view.store}: name its configuration directory with -c"
 
 
 def _target(what: tuple[str, ...], *, scope: str | None, use_tls: bool | None) -> StoreTarget:

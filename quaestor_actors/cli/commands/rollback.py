@@ -26,12 +26,12 @@ from quaestor_actors.cli.options import cluster_option, hosts_option
 def rollback(
     number: int | None, name: str | None, *, yes: bool, hosts: str | None, no_wait: bool, timeout_s: float | None
 ) -> None:
-    """Bring a former configuration back into force, and wait until the cluster runs as configured there.
+    """Roll back to a previous configuration, and wait until it is in force.
 
-    NUMBER is one of `quaestor history`; without it, it is the last good one before the present one. The command shows
-    what will change, and asks whether to go on. The files stay as they are, and it names those that differ.
+    NUMBER is a number from `quaestor history`. The default is the last good configuration before the current one. The
+    command shows the changes and asks for confirmation. It does not change the files, but names those that differ.
 
-    With --hosts, each host goes back to its own last good configuration before the present one.
+    With --hosts, each host rolls back to its own last good configuration before the current one.
 
     Example: quaestor rollback 7
     """

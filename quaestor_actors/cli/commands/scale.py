@@ -35,11 +35,13 @@ class _Count(click.IntRange):
 @wait_options
 @cluster_option
 def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s: float | None) -> None:
-    """Change the number of members of a running agent; the configuration file stays as it is.
+    """Change the number of members of a running agent. The configuration file does not change.
 
-    The number holds until the cluster reads its configuration again, or starts again. Members with the highest numbers
-    go first. The command ends when the new members serve and the others are gone; after 60 s, or --timeout, it waits no
-    longer. Of several hosts it scales the agent on this one, or on another one (Worker@a3).
+    The number holds until the cluster reads its configuration again or restarts. Members with the highest numbers stop
+    first. The command waits until the new members are serving and the removed members are gone. The default timeout is
+    60 seconds.
+
+    The command scales the agent on this host unless you name another (Worker@a3).
 
     Example: quaestor scale Worker 6
     """

@@ -36,13 +36,13 @@ class ConfigFile(StrEnum):
     type=click.Choice([each.value for each in ConfigFile]),
     default=ConfigFile.CLUSTER.value,
     show_default=True,
-    help="The schema of quaestor.cluster.config.yml or of quaestor.loadbalancer.config.yml.",
+    help="Print the schema of quaestor.cluster.config.yml or quaestor.loadbalancer.config.yml.",
 )
 def schema(file: str) -> None:
-    """Print the JSON schema of a configuration file, with which editors complete and check it.
+    """Print the JSON schema of a configuration file. Editors use it to complete and check the file.
 
-    `quaestor check` finds more than a schema can, such as keys that need each other. An editor with the YAML language
-    server takes the schema from the first line of the file:
+    `quaestor check` finds more errors than a schema can, such as a key that needs another key. An editor with the YAML
+    language server reads the schema's path from the first line of the file:
     # yaml-language-server: $schema=cluster.schema.json
 
     Example: quaestor schema --file cluster > cluster.schema.json

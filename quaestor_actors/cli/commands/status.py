@@ -27,14 +27,16 @@ from quaestor_actors.errors import NotRunningError, QuaestorError
 @cluster_option
 @output_options
 def status(selectors: tuple[str, ...], name: str | None, output: Output) -> None:
-    """Show the members of a running cluster: state, since when, and why.
+    """Show the members of a running cluster: their state, since when, and why.
 
-    SELECTOR is a member (Worker/2) or an agent (Worker); without any it shows all. Of several hosts it shows all, from
-    any of them. For a host that does not answer it shows the last answer, and how old that is. Above the members are
-    the groups that services here have joined.
+    SELECTOR is a member (Worker/2) or an agent (Worker). Without SELECTOR, the command shows all members. The groups
+    that local services have joined appear above the members.
 
-    In a terminal, a ! marks members that have failed within the last hour, and below the list stands what fails now:
-    since when, why, and what to do.
+    Every host shows the members of all hosts. If a host does not answer, the command shows its last answer and the age
+    of that answer.
+
+    In a terminal, ! marks members that failed within the last hour. Current failures appear below the list, with their
+    start time, reason and remedy.
 
     Example: quaestor status -o json
     """
@@ -85,7 +87,7 @@ def _names_of_groups() -> tuple[str, ...]:
 @cluster_option
 @output_options
 def tree(name: str | None, output: Output) -> None:
-    """Show the actors of a running cluster and the members below their agents.
+    """Show the actors of a running cluster as a tree, with the members below their agents.
 
     Example: quaestor tree
     """

@@ -21,21 +21,24 @@ from quaestor_actors.cli.options import Seconds, cluster_option
     default=2.0,
     show_default=True,
     metavar="S",
-    help="Seconds between two looks.",
+    help="Seconds between refreshes.",
 )
-@click.option("--once", is_flag=True, help="Show one page and end.")
+@click.option("--once", is_flag=True, help="Print the list once and exit.")
 @cluster_option
 @output_options_of_constants
 def top(selectors: tuple[str, ...], name: str | None, every_s: float, output: Output, *, once: bool) -> None:
-    """Watch the members of a running cluster: first those that do not serve, then the others by processor time.
+    """Watch the members of a running cluster. Members that are not serving come first, then the others by CPU use.
 
-    SELECTOR is a member (Worker/2) or an agent (Worker); without any it shows all. CPU% is the share of one processor
-    that a member takes, with all processes that it has started. CPU% and MEM are known for this host alone. The
-    balancer ranks members by LOAD: 0 idle, 1 full.
+    SELECTOR is a member (Worker/2) or an agent (Worker). Without SELECTOR, the command shows all members.
 
-    In a terminal, arrows select a member; enter shows its log, e why it is in its state, and r, s, a and d restart,
-    stop, start and drain it after a question. The last line names the keys, and ? explains them. q and Ctrl+C end the
-    command, and the cluster runs on. Elsewhere, in the forms json, yaml and tsv, or with --once it shows one page.
+    CPU% is the share of one CPU that a member and its child processes use. CPU% and MEM are available only for this
+    host. The balancer ranks members by LOAD: 0 is idle, 1 is full.
+
+    In a terminal, the arrow keys select a member. Enter shows its log, and e explains its state. The keys r, s, a and d
+    restart, stop, start and drain it after you confirm. The last line lists the keys, and ? explains them. q or Ctrl+C
+    quits, and the cluster keeps running.
+
+    The command prints the list once if you pass --once, choose json, yaml or tsv, or run it without a terminal.
 
     Example: quaestor top -n 5
     """

@@ -18,11 +18,13 @@ from quaestor_actors.core.hosts.selector import named
 @wait_options
 @cluster_option
 def promote(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | None) -> None:
-    """Let all members take on the configuration that the canaries have, and wait until they serve with it.
+    """Give the canaries' configuration to all members, and wait until they are serving with it.
 
-    `quaestor status` compares the canaries with the other members before. These follow one after the other. If one
-    fails, the last good configuration comes back, and the command ends with 1. After 300 s, or --timeout, it waits no
-    longer. Of several hosts it concerns only the one on which it runs.
+    Use `quaestor status` first to compare the canaries with the other members. The other members change one after
+    another. By default, the cluster rolls back to the last good configuration if one fails. The command then exits with
+    1.
+
+    The default timeout is 300 seconds. The command changes only this host.
 
     Example: quaestor promote --yes
     """
@@ -41,11 +43,12 @@ def promote(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | No
 @wait_options
 @cluster_option
 def abort(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | None) -> None:
-    """End the trial of a configuration, and wait until the last good one is in force on all members.
+    """Abort the trial of a configuration, and wait until the last good one is in force on all members.
 
-    That works while a changed configuration is on trial, with canaries or without, and after a failure that has paused
-    it. Only the members that have it are replaced. After 300 s, or --timeout, the command waits no longer. Of several
-    hosts it concerns only the one on which it runs.
+    This works while a configuration is on trial, with or without canaries. It also works after a failure has paused the
+    trial. The cluster replaces only the members that have the new configuration.
+
+    The default timeout is 300 seconds. The command changes only this host.
 
     Example: quaestor abort --yes
     """

@@ -54,7 +54,7 @@ def version_listing() -> ShownList[Part]:
 @click.command
 @output_options_of_constants
 def version(output: Output) -> None:
-    """Show the versions of quaestor, Python and the libraries; a bug report should have them.
+    """Show the versions of quaestor, Python and the libraries. Include them in bug reports.
 
     Example: quaestor version -o json
     """

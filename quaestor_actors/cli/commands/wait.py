@@ -23,10 +23,14 @@ from quaestor_actors.system.network.running_clusters import members_left_by
 @click.command()
 @click.argument("selectors", nargs=-1, metavar="[SELECTOR]...", shell_complete=selector_names)
 @click.option(
-    "--serving", "outcome", flag_value=WantedState.SERVING.value, default=True, help="Until they serve; the default."
+    "--serving",
+    "outcome",
+    flag_value=WantedState.SERVING.value,
+    default=True,
+    help="Wait until they are serving. This is the default.",
 )
 @click.option(
-    "--stopped", "outcome", flag_value=WantedState.STOPPED.value, help="Until they have stopped, or are given up."
+    "--stopped", "outcome", flag_value=WantedState.STOPPED.value, help="Wait until they have stopped or are given up."
 )
 @click.option(
     "--timeout",
@@ -35,14 +39,16 @@ from quaestor_actors.system.network.running_clusters import members_left_by
     default=TIMEOUT_S,
     show_default=True,
     metavar="S",
-    help="Seconds after which it ends with exit code 124.",
+    help="Exit with 124 after this many seconds.",
 )
 @cluster_option
 def wait(selectors: tuple[str, ...], outcome: str, timeout_s: float, name: str | None) -> None:
-    """Wait until members of a running cluster serve, or have stopped; without SELECTOR all of them.
+    """Wait until members of a running cluster are serving, or have stopped.
 
-    SELECTOR is a member (Worker/2) or an agent (Worker, Worker/*), of several hosts on all of them, or on one
-    (Worker/2@a3). It also waits for hosts that do not answer, and with --serving for a cluster that does not run yet.
+    SELECTOR is a member (Worker/2) or an agent (Worker, Worker/*). It covers all hosts unless you name one
+    (Worker/2@a3). Without SELECTOR, the command waits for all members.
+
+    The command also waits for hosts that do not answer. With --serving, it also waits for the cluster to start.
 
     Example: quaestor wait Worker --timeout 30
     """

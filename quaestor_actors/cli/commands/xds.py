@@ -21,10 +21,11 @@ from quaestor_actors.system.network.running_clusters import balancer_beside
 @cluster_option
 @output_options
 def xds(services: tuple[str, ...], name: str | None, output: Output) -> None:
-    """Show the clients that get their services by xDS, such as gRPC's own and Envoy, and what each of them has.
+    """Show the xDS clients, such as gRPC clients and Envoy, and what each has received.
 
-    A client is current, behind (it has not accepted the newest version of everything yet), or it rejects what it gets;
-    WHY has the client's reason, and names services without a location. With SERVICE, only clients of these services.
+    A client is `current`, is `behind`, or `rejects` what it gets. A client is behind until it accepts the newest
+    version of everything. WHY shows the client's reason, and names services without a location. With SERVICE, the
+    command shows only the clients of those services.
 
     Example: quaestor xds -w
     """

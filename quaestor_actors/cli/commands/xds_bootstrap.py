@@ -49,9 +49,9 @@ def _client_files(command: Callable[..., Any]) -> Callable[..., Any]:
         return command(tls=tls, **others)
 
     file = partial(click.option, callback=_absolute, type=click.Path(), metavar="FILE")
-    authorities = file("--ca-certificate", help="PEM: authorities that the client trusts.")
-    certificate = file("--client-certificate", help="PEM: the client's certificate.")
-    key = file("--client-key", help="PEM: its private key. Default: in the same file.")
+    authorities = file("--ca-certificate", help="PEM file with the CA certificates that the client trusts.")
+    certificate = file("--client-certificate", help="PEM file with the client certificate.")
+    key = file("--client-key", help="PEM file with the client's private key. Default: the certificate file.")
     return authorities(certificate(key(with_files)))
 
 
@@ -61,12 +61,15 @@ def _client_files(command: Callable[..., Any]) -> Callable[..., Any]:
     "addresses",
     multiple=True,
     metavar="HOST[:PORT]",
-    help="By which the client reaches the balancer; several times for several ones, the nearest first.",
+    help="Address at which the client reaches the balancer. Repeat it for several balancers, nearest first.",
 )
 @_client_files
-@click.option("--node", metavar="NAME", help="Name of the client in `quaestor xds`. Default: that of this machine.")
+@click.option("--node", metavar="NAME", help="Name of the client in `quaestor xds`. Default: this machine's name.")
 @click.option(
-    "--envoy", "is_for_envoy", is_flag=True, help="YAML for Envoy, which gets its clusters from the balancer."
+    "--envoy",
+    "is_for_envoy",
+    is_flag=True,
+    help="Print YAML for Envoy. Envoy then gets its clusters from the balancer.",
 )
 @config_option
 @host_option
@@ -81,11 +84,13 @@ def xds_bootstrap(
     host: str | None,
     name: str | None,
 ) -> None:
-    """Print the bootstrap with which gRPC's own clients find the services by xDS, as in `xds:///Greeter`.
+    """Print the bootstrap that gRPC clients need to find services by xDS, as in `xds:///Greeter`.
 
-    Put it into the client's variable GRPC_XDS_BOOTSTRAP_CONFIG, or into a file that GRPC_XDS_BOOTSTRAP names. It comes
-    from the configuration, whether the cluster runs or not. The files are those on the client's machine. Without
-    --ca-certificate the client trusts the authorities in the configuration, else those of its system.
+    Put it in the client's GRPC_XDS_BOOTSTRAP_CONFIG variable, or in a file that GRPC_XDS_BOOTSTRAP names. The command
+    reads the configuration, and needs no running cluster.
+
+    Each FILE is a path on the client's machine. Without --ca-certificate, the client trusts the CA certificates in the
+    configuration. If there are none, it trusts those of its system.
 
     Example: quaestor xds-bootstrap --address balancer.example.com > bootstrap.json
     """

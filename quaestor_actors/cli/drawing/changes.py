@@ -52,7 +52,7 @@ def refusal_lines(refused: Sequence[str]) -> list[str]:
         return []
     first, *others = refused
     more = f"; `{quaestor('check')}` names {len(others)} more" if others else ""
-    return [f"the changed configuration cannot be used, and the former one stays in force: {first}{more}"]
+    return [f"the changed configuration cannot be used, and the previous one stays in force: {first}{more}"]
 
 
 def _trial(change: ConfigurationView, agents: Sequence[AgentView], now: float, there: str) -> str:

@@ -96,20 +96,20 @@ def _form_options(command: Callable[..., Any]) -> Callable[..., Any]:
         type=FormType(*Form),
         default=Form.TABLE.value,
         show_default=True,
-        help="Form of the output.",
+        help="Output format.",
     )
     color = click.option(
         "--color",
         type=click.Choice([each.value for each in ColourChoice], case_sensitive=False),
         default=ColourChoice.AUTO.value,
         show_default=True,
-        help="Colours of states.",
+        help="When to colour the states.",
     )
     return form(color(command))
 
 
 def _watch_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    is_watched = click.option("-w", "--watch", "is_watched", is_flag=True, help="Show it again and again until Ctrl+C.")
+    is_watched = click.option("-w", "--watch", "is_watched", is_flag=True, help="Refresh the output until Ctrl+C.")
     interval = click.option(
         "--interval",
         "interval_s",
@@ -117,6 +117,6 @@ def _watch_options(command: Callable[..., Any]) -> Callable[..., Any]:
         default=2.0,
         show_default=True,
         metavar="S",
-        help="With --watch: seconds from one look to the next.",
+        help="With --watch: seconds between refreshes.",
     )
     return is_watched(interval(command))

@@ -192,7 +192,7 @@ def contents_listing(
         remarks.append(strangers_text(contents.strangers))
     if left := sum(entry.location not in healths for entry in contents.entries):
         remarks.append(
-            f"the health of {left} of {len(contents.entries)} services is unknown: there was no time for more questions"
+            f"the health of {left} of {len(contents.entries)} services is unknown: there was no time for more requests"
         )
     return ShownList(
         columns=_COLUMNS,

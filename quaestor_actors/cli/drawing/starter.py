@@ -41,24 +41,24 @@ class Starter:
 def starter_text(starter: Starter) -> str:
     """Return the text of `quaestor.cluster.config.yml`."""
     lines = [
-        "# `quaestor cluster` runs this, and takes over each change of the file while it runs. `quaestor check` finds",
-        "# mistakes in it. Commented keys show their defaults, or an example.",
+        "# `quaestor cluster` runs this file, and applies each change to it while it runs. `quaestor check` finds",
+        "# errors in it. Commented keys show their defaults, or an example.",
         "",
         "clusterConfig:",
         f"  name: {_plain(starter.cluster)}",
         "",
         "agents:",
-        f"  - agentType: {_plain(starter.agent)}  # its processes are {starter.agent}/1, {starter.agent}/2 and so on",
+        f"  - agentType: {_plain(starter.agent)}  # its members are {starter.agent}/1, {starter.agent}/2 and so on",
         f"    executablePath: {_plain(starter.program)}",
         *_arguments(starter.arguments),
         *_variables(starter.variables),
         f"    workingDirectory: {_plain(starter.working_directory)}  # relative to this file",
         f"    processCount: {starter.count}",
         *_health(starter),
-        "    clusterShutdownAction: Kill  # the processes end with the cluster; with None they run on",
+        "    clusterShutdownAction: Kill  # members stop with the cluster; with None they keep running",
         *([] if starter.variables else ["    # environmentVariables: {LOG_LEVEL: debug}"]),
-        "    # startupWaitSeconds: 8  # within this time a new process must serve",
-        "    # drainSeconds: 10  # time for open requests before a process is asked to end",
+        "    # startupWaitSeconds: 8  # a new member must serve within this time",
+        "    # drainSeconds: 10  # time for open requests before a member gets its stop signal",
         "    # restart: permanent  # transient: only after a failure; temporary: never",
         "",
         *_balancer(starter),
@@ -87,12 +87,12 @@ def _health(starter: Starter) -> list[str]:
     """Return the lines on ports, and on how the processes are checked."""
     if not starter.has_port:
         return [
-            "    probe: none  # a process is well as long as it runs. To have its port checked, write {Port} where the",
+            "    probe: none  # a member is healthy as long as it runs. To check its port, write {Port} where the",
             "                 # program takes its port, and `probe: tcp`",
         ]
     last = FIRST_FIXED_PORT + starter.count - 1
     ports = f"{FIRST_FIXED_PORT}-{last}" if starter.count > 1 else f"[{last}]"
-    fixed = f"    # ports: {ports}  # one for each process; by default each gets a free one"
+    fixed = f"    # ports: {ports}  # one for each member; by default each gets a free one"
     if starter.services:
         names = ", ".join(map(_plain, starter.services))
         return [
@@ -101,7 +101,7 @@ def _health(starter: Starter) -> list[str]:
             fixed,
         ]
     return [
-        "    probe: tcp  # a process is well if it accepts connections; or http with probePath, exec with probeCommand",
+        "    probe: tcp  # healthy if it accepts connections; or http with probePath, exec with probeCommand",
         "    # serviceNames: [Greeter]  # gRPC services, in place of `probe`; then the balancer below can name them",
         fixed,
     ]
@@ -109,8 +109,8 @@ def _health(starter: Starter) -> list[str]:
 
 def _balancer(starter: Starter) -> list[str]:
     if not starter.services:
-        return ["  # - agentType: LoadBalancer  # tells clients which process of a gRPC service has the least to do"]
-    agent = "  - agentType: LoadBalancer  # tells clients which process has the least to do"
+        return ["  # - agentType: LoadBalancer  # tells clients which member of a gRPC service has the least load"]
+    agent = "  - agentType: LoadBalancer  # tells clients which member has the least load"
     if starter.balancer_file:
         return [f"{agent}; set up in {starter.balancer_file}"]
     return [

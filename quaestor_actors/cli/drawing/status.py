@@ -296,8 +296,8 @@ def _head_of_hosts(status: ClusterStatus) -> tuple[str, ...]:
     hosts = f"{len(answering)}/{len(status.hosts)} hosts answer"
     lines = [f"{status.title}: {summary}, {hosts}{coordinates}{balancers}"]
     if status.launcher_pid is None:
-        again = f"`{status.launch_command}` takes over"
-        lines.append(f"the launcher of this host was killed; everything runs on, and {again}")
+        again = f"`{status.launch_command}` adopts the members"
+        lines.append(f"the launcher of this host was killed; everything keeps running, and {again}")
     lines += [line for host in status.hosts if (line := _host_line(host, status.now)) is not None]
     lines += difference_lines(status.hosts)
     for host in answering:
@@ -311,7 +311,7 @@ def _head_of_hosts(status: ClusterStatus) -> tuple[str, ...]:
 
 def killed_launcher_line(launch_command: str) -> str:
     """Return the line for a tree that has lost its launcher."""
-    return f"its launcher was killed; everything runs on, and `{launch_command}` takes over"
+    return f"its launcher was killed; everything keeps running, and `{launch_command}` adopts the members"
 
 
 def members_summary(states: Iterable[str]) -> str:

@@ -28,9 +28,9 @@ s            stop it: it stays stopped until you start it
 a            start it, or put it back into discovery after a drain
 d            drain it: it stays up and gets no new requests
 w c m l n    sort by what is wrong, CPU, memory, load or name
-q, Ctrl+C    end; the cluster runs on
+q, Ctrl+C    quit; the cluster keeps running
 
-CPU%   of one processor, on this host alone; so is MEM
+CPU%   share of one CPU; CPU% and MEM are for this host only
 LOAD   what the balancer knows: 0 idle, 1 full
 !      has failed within the last hour
 """
@@ -46,7 +46,7 @@ _STEPS = {"up": -1, "k": -1, "down": 1, "j": 1}
 _PAGES = {"page up": -1, "b": -1, "page down": 1, " ": 1}
 _ENDS = {"home": -1, "g": -1, "end": 1, "G": 1}
 _BACK = frozenset({"q", "escape", "enter", "left"})
-_KEYS = ("↑↓ select", "enter log", "e why", "r restart", "s stop", "a start", "d drain", "? help", "q end")
+_KEYS = ("↑↓ select", "enter log", "e why", "r restart", "s stop", "a start", "d drain", "? help", "q quit")
 _KEYS_OF_TEXT = ("↑↓ scroll", "end newest", "r restart", "s stop", "a start", "d drain", "q back")
 _FIRST_TO_GO = (
     "end newest",

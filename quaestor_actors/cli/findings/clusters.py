@@ -47,9 +47,9 @@ def of_clusters(base: Path) -> Iterator[Finding]:
         yield Finding(
             check="folder",
             severity=Severity.ERROR,
-            what=f"cannot read the folder of the clusters: {error.strerror}",
+            what=f"cannot read the runtime directory: {error.strerror}",
             where=str(base),
-            remedy=f"ask as {owner_of(base)}, who runs them, or name another folder in QUAESTOR_RUNTIME_DIR",
+            remedy=f"ask as {owner_of(base)}, who runs them, or name another directory in QUAESTOR_RUNTIME_DIR",
         )
         return
     # Other users check their own clusters.
@@ -72,9 +72,9 @@ def of_clusters(base: Path) -> Iterator[Finding]:
             yield Finding(
                 check="orphans",
                 severity=Severity.WARNING,
-                what=f"members of {cluster} run on without a supervisor: pid {', '.join(map(str, members))}",
+                what=f"members of {cluster} are running without a supervisor: pid {', '.join(map(str, members))}",
                 where=str(base / cluster),
-                remedy=f"{launch_command(base / cluster)} takes them over; or end them: "
+                remedy=f"{launch_command(base / cluster)} adopts them; or stop them: "
                 f"{_down(base / cluster, '--members')}",
             )
 
@@ -133,9 +133,9 @@ def _running(directory: Path) -> Iterator[Finding]:
         yield Finding(
             check="launcher",
             severity=Severity.WARNING,
-            what=f"the launcher of {directory.name} was killed; its actors and members run on",
+            what=f"the launcher of {directory.name} was killed; its actors and members keep running",
             where=str(directory),
-            remedy=f"start it again: {launch_command(directory)}; or end it: {_down(directory)}",
+            remedy=f"start it again: {launch_command(directory)}; or stop it: {_down(directory)}",
         )
     record = runtime_directory.read_system_record(directory)
     cookie = Path(record.cookie_file) if record is not None and record.cookie_file else directory / COOKIE_NAME
@@ -156,7 +156,7 @@ def _running(directory: Path) -> Iterator[Finding]:
             severity=Severity.ERROR,
             what=f"{directory.name} does not answer: its root hangs, or the cookie has changed: {error}",
             where=str(cookie),
-            remedy="restore the cookie with which it was launched; or end the cluster, and start it again: "
+            remedy="restore the cookie with which it was launched; or stop the cluster, and start it again: "
             f"{_down(directory)}",
         )
     except OperationError as error:
@@ -165,7 +165,7 @@ def _running(directory: Path) -> Iterator[Finding]:
             severity=Severity.ERROR,
             what=str(error),
             where=str(cookie),
-            remedy="restore the cookie with which it was launched, mode 600; or end the cluster, and start it again: "
+            remedy="restore the cookie with which it was launched, mode 600; or stop the cluster, and start it again: "
             f"{_down(directory)}",
         )
     else:
@@ -187,9 +187,9 @@ def _unkept(directory: Path, tree: TreeView) -> Iterator[Finding]:
         yield Finding(
             check="orphans",
             severity=Severity.WARNING,
-            what=f"{name} runs on without a supervisor: its agent is no longer configured",
+            what=f"{name} is running without a supervisor: its agent is no longer configured",
             where=f"pid {pid}",
-            remedy=f"end it: {ending_command([pid])}; or configure its agent again",
+            remedy=f"stop it: {ending_command([pid])}; or configure its agent again",
         )
 
 

@@ -87,7 +87,7 @@ def _of_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
         alone = directory.with_name(f"loadbalancer-{port}")
         if who == BALANCER and runtime_directory.launcher_of(alone) is not None:
             end = f"quaestor down --cluster {alone.name}"
-            remedy = f"that is `quaestor load-balancer`; end it (`{end}`), or remove the agent LoadBalancer"
+            remedy = f"that is `quaestor load-balancer`; stop it (`{end}`), or remove the agent LoadBalancer"
         yield Finding(
             check="ports",
             severity=Severity.ERROR,
@@ -175,7 +175,7 @@ def _secret(what: str, file: str) -> Finding:
 
 def _of_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
     """Yield those who should hear of incidents, and do not get their messages."""
-    remedy = "mend that, and try it out: quaestor notify --test"
+    remedy = "fix that, and test it: quaestor notify --test"
     try:
         letters = alert_file.load(runtime_directory.logs_of(os.environ, directory)).letters
     except OperationError as error:

@@ -27,7 +27,7 @@ def of_peers() -> Iterator[Finding]:
             severity=Severity.ERROR,
             what=str(error),
             where=folder(),
-            remedy="if it hangs, end it: services start the next one, and their leaders go on",
+            remedy="if it hangs, end it: services start the next one, and no leader changes",
         )
         return
     if shown is None:
@@ -48,7 +48,7 @@ def of_version(shown: Mapping[str, Any], *, installed: str) -> Iterator[Finding]
             severity=Severity.WARNING,
             what=f"the peers daemon is quaestor {shown['version']}, and {installed} is installed",
             where=f"pid {shown['pid']}",
-            remedy=f"kill {shown['pid']}: services start the next one with their own version, and their leaders go on",
+            remedy=f"kill {shown['pid']}: services start the next one with their own version, and no leader changes",
         )
 
 
@@ -99,7 +99,7 @@ def _of_store(shown: Mapping[str, Any]) -> Iterator[Finding]:
     if shown["is_own"]:
         yield from of_own_etcd(store_of(shown))
     elif shown["trouble"]:
-        remedy = "start etcd there, or correct the firewall in between; services go on by themselves"
+        remedy = "start etcd there, or correct the firewall in between; services continue by themselves"
         yield _of_trouble(store_of(shown), remedy)
     else:
         files = shown["tls"]

@@ -35,7 +35,7 @@ def of_clients(clients: Iterable[XdsClientView], cluster: str) -> Iterator[Findi
     found: dict[tuple[Severity, str, str], list[str]] = {}
     for client in clients:
         for each in client.rejections:
-            what = f"rejects the {each.kind} {each.resource}, and goes on with what it had before: {each.reason}"
+            what = f"rejects the {each.kind} {each.resource}, and keeps what it had before: {each.reason}"
             command = shlex.join(("quaestor", "xds", each.resource, "--cluster", cluster))
             remedy = f"{command} shows its version, which may be too old"
             found.setdefault((Severity.ERROR, what, remedy), []).append(client.address)

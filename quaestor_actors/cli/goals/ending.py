@@ -198,4 +198,4 @@ def _signal(process: WatchedProcess, number: signal.Signals) -> None:
     try:
         processes.kill(process, number)
     except PermissionError as error:
-        raise OperationError(f"pid {process.process.pid} is another user's: end the cluster as that user") from error
+        raise OperationError(f"pid {process.process.pid} is another user's: stop the cluster as that user") from error

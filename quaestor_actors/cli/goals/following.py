@@ -79,7 +79,7 @@ def follow(order: Order) -> None:
     except KeyboardInterrupt:
         progress.clear()
         click.echo(
-            f"quaestor: no longer watching; the cluster goes on with {order.title}: `{quaestor('status')}` shows "
+            f"quaestor: no longer watching; the cluster continues with {order.title}: `{quaestor('status')}` shows "
             f"how far it is, `{quaestor('events', '-f')}` what happens",
             err=True,
         )
@@ -98,7 +98,7 @@ def _follow(order: Order, progress: Progress) -> None:
         if hosts is not None:
             answered_at = time.monotonic()
         elif time.monotonic() > answered_at + RETURN_S and members_left_by(os.environ, order.cluster) is not None:
-            raise NotRunningError(f"the cluster {order.cluster!r} has ended, and {order.title} with it")
+            raise NotRunningError(f"the cluster {order.cluster!r} has stopped, and {order.title} with it")
         states = [] if hosts is None else check(hosts, _goals_now(order, hosts))
         for each in states:
             if each.progress is GoalProgress.REACHED and each.goal.name not in reported:
@@ -111,7 +111,7 @@ def _follow(order: Order, progress: Progress) -> None:
         left_s = None if deadline is None else deadline - time.monotonic()
         if left_s is not None and left_s <= 0:
             progress.clear()
-            headline = f"quaestor: after {order.timeout_s:g} s {order.title} is not done, and goes on:"
+            headline = f"quaestor: after {order.timeout_s:g} s {order.title} is not done, and continues:"
             click.echo(report(states, headline), err=True)
             raise click.exceptions.Exit(ExitCode.TIMED_OUT)
         if hosts is not None and time.monotonic() >= show_at:

@@ -79,7 +79,7 @@ def _left_members() -> tuple[tuple[str, ...], list[dict[str, Any]]]:
     # There are seldom any.
     from quaestor_actors.core.operator.diagnosis import run_on
 
-    lines = tuple(f"cluster {cluster} has ended: {run_on(members, cluster)}" for cluster, members in left.items())
+    lines = tuple(f"cluster {cluster} has stopped: {run_on(members, cluster)}" for cluster, members in left.items())
     return lines, [
         {"cluster": cluster, "member": member, "pid": pid}
         for cluster, members in left.items()

@@ -97,7 +97,7 @@ function deploy(each) {
     h("span", { class: "bar busy", part: change.affected && change.changed / change.affected }),
     h("p", {}, leftS > 0 ? `${progress}; the first must serve for ${leftS} s more` : progress),
     comparison(each),
-    mayPromote && !isOwn && h("p", { class: "muted" }, `To promote it, open the page of ${host}.`),
+    mayPromote && !isOwn && h("p", { class: "muted" }, `To promote it, open the web page of ${host}.`),
     h(
       "p",
       { key: "buttons", class: "buttons" },
@@ -167,7 +167,7 @@ async function goBack(each) {
   const effect = h(
     "p",
     {},
-    `Members that have configuration ${change.number} get the former one. The files stay as they are.`,
+    `Members that have configuration ${change.number} get the previous one. The files stay as they are.`,
   );
   if (!(await ask(`${title}?`, effect, answerButton("Go back", "yes")))) return;
   // `abort` is about the asked host alone.
@@ -224,7 +224,7 @@ async function review() {
       ...remarks.map((each) => each && h("p", { class: "muted" }, each)),
       mayApply &&
         cluster.host &&
-        h("p", { class: "muted" }, "Hosts change one after the other, while this page is open."),
+        h("p", { class: "muted" }, "Hosts change one after the other, while this web page is open."),
     ],
     mayApply && answerButton(cluster.host ? `Try a canary on ${cluster.host}` : "Try a canary", "canary", ""),
     mayApply && answerButton("Apply", "apply"),

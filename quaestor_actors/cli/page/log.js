@@ -58,7 +58,7 @@ function notePosition() {
 }
 
 function showState() {
-  render(byId("log-state"), state || (isFollowing ? "live" : "paused; scroll to the end to go on"));
+  render(byId("log-state"), state || (isFollowing ? "live" : "paused; scroll to the end to continue"));
 }
 
 function draw() {

@@ -175,7 +175,7 @@ function actions(name, { agent, cluster_host, state }) {
       { class: "buttons" },
       actionButton("Run now", () => confirmAndSend("Run", name, "The job runs at once.", "run-now", { select })),
       actionButton("Start", () => send(`Start ${name}`, "start", { select }), { isUsable: state === "paused" }),
-      command("Stop", "A run that goes on ends. The job does not run again until you start it.", state !== "paused"),
+      command("Stop", "The current run stops. The job does not run again until you start it.", state !== "paused"),
     );
   }
   const rolling = "Its members restart one after the other. Each waits until the one before it serves.";
@@ -185,9 +185,9 @@ function actions(name, { agent, cluster_host, state }) {
     actionButton("Start", () => send(`Start ${name}`, "start", { select }), {
       isUsable: isDown || state === "drained",
     }),
-    command("Restart", "It finishes its requests, ends, and starts again.", true),
+    command("Restart", "It finishes its requests, stops, and starts again.", true),
     command("Drain", "It stays up and gets no new requests, until you start it.", state === "serving"),
-    command("Stop", "It finishes its requests and ends. It stays stopped until you start it.", !isDown),
+    command("Stop", "It finishes its requests and stops. It stays stopped until you start it.", !isDown),
     h("span", { class: "gap" }),
     actionButton(
       "Restart agent",

@@ -188,9 +188,9 @@ def check_working_directory(
     path = absolute(folder / section.keys.working_directory)
     real = followed(path, links)
     if not os.path.lexists(real):
-        report.lack(place, f"there is no folder {path}; create it or name another")
+        report.lack(place, f"there is no directory {path}; create it or name another")
     elif not is_folder(real):
-        report.fault(place, f"expected a folder, found the file {path}")
+        report.fault(place, f"expected a directory, found the file {path}")
     elif not os.access(real, os.X_OK):
         report.lack(place, f"this user cannot enter {path}; change its permissions")
     return path

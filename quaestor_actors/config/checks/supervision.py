@@ -75,7 +75,7 @@ def _check_reachable(section: Section[AgentKeys], report: Report) -> None:
         report.warn(
             place,
             f"can never be exceeded: {members} restarted at most {most} times in {keys.period_seconds:g} s; "
-            "lower it, raise periodSeconds or shorten the back-off",
+            "lower it, raise periodSeconds or shorten the backoff",
         )
 
 

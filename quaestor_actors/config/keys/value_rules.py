@@ -212,7 +212,7 @@ def _file_name(text: str) -> str:
         raise _rule_error("a Windows path; write the path on this machine")
     if re.match(r"~[\w.-]*/|~$", text):
         home = os.path.expanduser(text)  # noqa: PTH111 - Path's raises for an unknown user
-        raise _rule_error(f"~ only means the home folder in a shell; write {shown(home)}")
+        raise _rule_error(f"~ only means the home directory in a shell; write {shown(home)}")
     return text
 
 
@@ -351,7 +351,7 @@ def _signal_name(text: str) -> str:
 
 def _processors(value: float) -> float:
     if 0 < value < _MIN_PROCESSORS:
-        raise _expected_error(f"a number of processors not below {_MIN_PROCESSORS}, or 0 for no limit")
+        raise _expected_error(f"a number of CPUs not below {_MIN_PROCESSORS}, or 0 for no limit")
     return value
 
 

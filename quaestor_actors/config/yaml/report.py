@@ -99,7 +99,7 @@ class Report:
         if place.path.lower().startswith("agentdefaults") and fault in self.faults:
             return
         if len(self.faults) == MAX_FAULTS:
-            more = ConfigFault(file=self.file, line=0, column=0, path="", message=f"more than {MAX_FAULTS} faults")
+            more = ConfigFault(file=self.file, line=0, column=0, path="", message=f"more than {MAX_FAULTS} errors")
             raise ConfigError((more, *self.sorted_faults()))
         self.faults.append(fault)
 

@@ -596,7 +596,7 @@ class _Decision:
         fault = trial.fault_of(tried)
         if fault and change.tries_check:
             self._use_trial(trial.failed(change, name, f"the changed health check fails: {tried.check or fault}"))
-            self._stop_beside(name, "the former health check goes on")
+            self._stop_beside(name, "the previous health check continues")
         elif not change.tries_check or member is None or member.process != tried.process:
             self._stop_beside(name, "the health check need not be tried any more")
         elif tried.state in UP and self._now >= tried.since + self._rules.settle_s:
@@ -648,7 +648,7 @@ class _Decision:
                 if by_hand:
                     why = f"{name} did not serve after its restart: {verdict.reason}"
                     self._group = replace(self._group, rollout=rolling.aborted(self._group.rollout, why))
-                self._stop_beside(name, f"{verdict.reason}; the former process goes on")
+                self._stop_beside(name, f"{verdict.reason}; the previous process keeps running")
             case _:
                 assert_never(verdict.fate)
 

@@ -411,7 +411,7 @@ def _healthy(member: Member, detail: str, now: float, rules: MemberRules, draw: 
     match member.state:
         case MemberState.STARTING:
             # While a member serves, its reason still says why its process was started.
-            taken_over = f"{member.reason}; it serves, and is taken over; end it if it is another program"
+            taken_over = f"{member.reason}; it serves, and is adopted; end it if it is another program"
             reason = taken_over if member.foreign else member.reason
             return _serve(member, reason, now, rules, draw)
         case MemberState.DEGRADED:
@@ -489,7 +489,7 @@ def _check_failed(member: Member, now: float, rules: MemberRules, draw: float) -
 
 def _unhealthy(member: Member, reason: str, now: float, rules: MemberRules, draw: float) -> Step:
     if member.foreign:
-        return _after_end(member, f"{reason}; its process is not this cluster's and goes on", now, rules, draw)
+        return _after_end(member, f"{reason}; its process is not this cluster's and keeps running", now, rules, draw)
     return _take_down(member, reason, now, rules)
 
 
@@ -528,7 +528,7 @@ def _take_down(member: Member, reason: str, now: float, rules: MemberRules, *, f
     """Take a member out of service: stop its process, or let it go if the cluster did not start it."""
     if not member.foreign:
         return _stop(member, reason, now, rules, force=force)
-    released = f"{reason}; its process is not this cluster's and goes on"
+    released = f"{reason}; its process is not this cluster's and keeps running"
     effects = _withdraw(member)
     member = replace(member, **_WITHOUT_PROCESS)
     if member.wanted:

@@ -65,12 +65,12 @@ def run_on(members: Mapping[int, str], cluster: str) -> str:
     """
     is_one = len(members) == 1
     them = "it" if is_one else "them"
-    count = "1 member runs on" if is_one else f"{len(members)} members run on"
+    count = "1 member keeps running" if is_one else f"{len(members)} members keep running"
     named = (
         "" if len(members) > MOST_NAMED else ": " + ", ".join(f"{name} (pid {pid})" for pid, name in members.items())
     )
     end = shlex.join(("quaestor", "down", "--members", "--cluster", cluster))
-    return f"{count}{named}; the next `quaestor cluster` takes {them} over, `{end}` ends {them}"
+    return f"{count}{named}; the next `quaestor cluster` adopts {them}, `{end}` stops {them}"
 
 
 def of_clock(offset_s: float, *, uncertainty_s: float, where: str) -> Finding | None:
@@ -141,7 +141,7 @@ def of_etcd(version: str, *, where: str) -> Finding | None:
     return Finding(
         check="etcd",
         severity=Severity.WARNING,
-        what=f"etcd {version} has known faults: {'; '.join(fixed_in)}",
+        what=f"etcd {version} has known bugs: {'; '.join(fixed_in)}",
         where=where,
         remedy=f"run etcd {wanted} or later; for one that the cluster starts, executablePath names the program",
     )

@@ -20,7 +20,7 @@ _OF_HEALTH_CHECKS = (
     ),
     (
         r"CERTIFICATE.VERIFY.FAILED|BAD_SIGNATURE",
-        "name the authority that signed the certificate of {agent} in its `caCertificateFile`",
+        "name the CA that signed the certificate of {agent} in its `caCertificateFile`",
     ),
     (
         r"WRONG.VERSION.NUMBER",
@@ -87,8 +87,9 @@ _REMEDIES = (
         "let {agent} answer health checks, or set its `probe` to tcp",
     ),
     (
-        r"there is no folder|cannot enter the working directory",
-        "create or mount that folder, or correct `workingDirectory` of {agent}; it then starts by itself",
+        # Earlier versions write "folder".
+        r"there is no (directory|folder)|cannot enter the working directory",
+        "create or mount that directory, or correct `workingDirectory` of {agent}; it then starts by itself",
     ),
     (
         r"there is no program .* which the first line",
@@ -104,7 +105,7 @@ _REMEDIES = (
     ),
     (
         r"cannot open shared object file",
-        "install that library, or name its folder in LD_LIBRARY_PATH (`environmentVariables` of {agent})",
+        "install that library, or add its directory to LD_LIBRARY_PATH (`environmentVariables` of {agent})",
     ),
     (
         r"can't open file|Cannot find module|Unable to access jarfile",
@@ -128,7 +129,7 @@ _REMEDIES = (
     ),
     (
         r"certificate",
-        "{agent} does not accept a certificate, or has none that is accepted: renew it, or trust its authority",
+        "{agent} does not accept a certificate, or has none that is accepted: renew it, or trust its CA",
     ),
     (
         r"^killed by SIG(KILL|TERM|INT|HUP)",
@@ -136,7 +137,7 @@ _REMEDIES = (
     ),
     (
         r"^killed by SIG",
-        "a fault in native code: `coredumpctl` may have more; try the previous version of {agent}",
+        "a crash in native code: `coredumpctl` may have more; try the previous version of {agent}",
     ),
     (
         r"^exited with code 0",

@@ -188,7 +188,7 @@ def next_step(
     if same or own.is_void or own.standing is Standing.FOUNDING or not own.member_id:
         return NextStep(step=Step.MOVE_ASIDE)
     return _wait(
-        f"this host has other data than {_list(serving)}: if nobody needs them, remove the folder "
+        f"this host has other data than {_list(serving)}: if nobody needs it, remove the directory "
         f"etcd-{address.rpartition(':')[2]} of its peers daemon"
     )
 

@@ -103,7 +103,9 @@ def _other_file(name: Node, top: Settings, found: Import, before: Sequence[Path]
         raise name.origin.error("the files include each other in a circle; remove this")
     found.sources.read(file, name.origin)
     if file.parent != top.node.origin.file.parent:
-        found.note(name.origin, "another file", "its relative paths start at the first file's folder now; check them")
+        found.note(
+            name.origin, "another file", "its relative paths start at the first file's directory now; check them"
+        )
     return file
 
 
@@ -191,7 +193,7 @@ def _start(agent: Agent, settings: Settings, folder: Path, found: Import) -> dic
     directory = _outside(settings.text("working_dir") or image.directory, mounts)
     agent.set("workingDirectory", directory or context, settings.origin("working_dir"))
     if directory is None:
-        settings.note("working_dir", "is a folder of the image; the program runs in the folder of the project")
+        settings.note("working_dir", "is a directory of the image; the program runs in the project's directory")
     if files := [file for item in settings.items("env_file") if (file := _env_file(item, settings, folder))]:
         agent.set("envFile", files, settings.origin("env_file"))
     entrypoint, command = _words(settings, "entrypoint"), _words(settings, "command")

@@ -80,7 +80,7 @@ def translate(files: Sequence[Path], found: Import) -> None:
                 raise node.origin.error("expected an app, a mapping with name and script")
     if found.profile and not has_profile:
         raise Origin(files[0]).error(f"no app has env_{found.profile}; correct --env, or leave it out")
-    found.differences.append("A program that keeps failing is not given up: it is tried again after a pause.")
+    found.differences.append("A program that keeps failing is not given up: it is tried again after a backoff.")
 
 
 def _read(source: Source, found: Import) -> tuple[Node, Path | None]:

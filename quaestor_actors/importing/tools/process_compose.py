@@ -39,7 +39,7 @@ _REASONS: Final = {
     "shutdown.command shutdown.send_keys": "a member is stopped by a signal only",
     "shutdown.parent_only": "signals always go to the whole process group",
     "availability.max_restarts": "restarts have no total limit; `intensity` limits them within a period",
-    "availability.exit_on_*": "`essential`, or `significant` with `autoShutdown`, lets an agent end the cluster",
+    "availability.exit_on_*": "`essential`, or `significant` with `autoShutdown`, lets an agent stop the cluster",
     "liveness_probe": "an agent has one health check; readiness_probe became that",
     "env_cmds": "an import runs no commands; write the values",
     "watch": "quaestor does not watch the files of a program; use `quaestor restart` after a change",
@@ -109,7 +109,7 @@ def _extended(file: Path, found: Import, before: tuple[Path, ...]) -> Node:
         raise settings.place("extends").error("the files extend each other in a circle; remove this")
     found.sources.read(other, settings.place("extends"))
     if other.parent != file.parent:
-        settings.note("extends", "relative paths of the other file start at this folder now; check workingDirectory")
+        settings.note("extends", "relative paths of the other file start at this directory now; check workingDirectory")
     return merged(_extended(other, found, (*before, file)), root, joined=_JOINED)
 
 
@@ -251,7 +251,7 @@ def _lifetime(agent: Agent, settings: Settings) -> None:
     if agent.get("restart") != "temporary":
         agent.pause_restarts(max(pause, 1), availability.origin("backoff_seconds"))
     if availability.text("restart") == "exit_on_failure":
-        availability.note("restart", "a failure of this program does not end the cluster")
+        availability.note("restart", "a failure of this program does not stop the cluster")
     shutdown.move("signal", "stopSignal", quantities.signal_name)
     shutdown.move("timeout_seconds", "maxShutdownTimeSeconds", quantities.whole, 10)
     timing = settings.part("schedule")

@@ -28,12 +28,12 @@ _OF_PROGRAM: Final = {
     "stdout_logfile* stderr_logfile* redirect_stderr": LOGS,
     "stdout_syslog stderr_syslog": "quaestor sends no output to syslog; `quaestor logs` shows it",
     "*_capture_maxbytes *_events_enabled serverurl": "programs cannot talk to supervisord here; see `notify` and `api`",
-    "startretries": "a program that fails at its start is tried again with growing pauses; `intensity` sets a limit",
+    "startretries": "a program that fails at its start is tried again with a growing backoff; `intensity` sets a limit",
 }
 _ITSELF: Final = "concerns supervisord itself; `quaestor cluster --detach` runs in the background"
 _OF_DAEMON: Final = {
     "nodaemon silent pidfile identifier": _ITSELF,
-    "log* childlogdir nocleanup strip_ansi": "quaestor keeps its own logs; QUAESTOR_LOG_DIR names their folder",
+    "log* childlogdir nocleanup strip_ansi": "quaestor keeps its own logs; QUAESTOR_LOG_DIR names the log directory",
     "user": "start the cluster as this user",
     "minfds minprocs": "raise the limit for the cluster, or give an agent `rlimits`",
 }
@@ -43,13 +43,13 @@ _OF_SECTION: Final = {
     "supervisorctl": "the commands of quaestor need no setting",
     "rpcinterface": "the commands of quaestor need no setting",
     "ctlplugin": "the commands of quaestor need no setting",
-    "inet_http_server": "`api` of clusterConfig serves a page and an API, with tokens instead of a password",
+    "inet_http_server": "`api` of clusterConfig serves a web page and an API, with tokens instead of a password",
     "eventlistener": "not imported: it needs the events of supervisord; `notify` of clusterConfig tells of incidents",
     "fcgi-program": "not imported: quaestor opens no socket for a program; start it with spawn-fcgi -n",
 }
 _DIFFERENCES: Final = (
     "The stop signal goes to the whole process group of a program, as with stopasgroup=true.",
-    "A program that keeps failing is never FATAL: it is tried again, with pauses of up to 30 s.",
+    "A program that keeps failing is never FATAL: it is tried again, with a backoff of up to 30 s.",
     "Programs get no SUPERVISOR_* variables.",
 )
 

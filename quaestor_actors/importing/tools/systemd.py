@@ -49,7 +49,7 @@ _REASONS: Final = {
     "IPAddress* Bind* Root* Dynamic* RemoveIPC Proc* SecureBits NoExec* ExecPaths Temporary*": "members run WITHOUT "
     "this sandbox and these capabilities; the cluster's own unit can have them for all",
     "Group SupplementaryGroups": "a member gets the groups of its user",
-    "*Directory *DirectoryMode *DirectoryPreserve": "quaestor creates no folders for a member; create this one",
+    "*Directory *DirectoryMode *DirectoryPreserve": "quaestor creates no directories for a member; create this one",
     "PIDFile": "quaestor needs no pid file",
     "Kill* SendSIG*": "signals always go to the whole process group",
     "Watchdog* Notify*": "quaestor does not hear sd_notify; a `probe` finds a member that hangs",

@@ -163,7 +163,7 @@ class SourceWatch:
         if not _readable(self.fds):
             self.cancel()
             self.refusal = f"could not be read within {READ_DEADLINE_S:g} s"
-            self._say(f"{why}, and {self.refusal}; everything goes on as before")
+            self._say(f"{why}, and {self.refusal}; everything continues as before")
             return None
         reading, self._reading = self._reading, None
         try:
@@ -184,7 +184,7 @@ class SourceWatch:
             self.refusal = (
                 f"clusterConfig.name cannot change from {running.name!r} to {spec.name!r} while the cluster runs"
             )
-            self._say(f"{why}; {self.refusal}: everything goes on as before")
+            self._say(f"{why}; {self.refusal}: everything continues as before")
             return None
         if running is not None:
             try:
@@ -205,7 +205,7 @@ class SourceWatch:
 
     def _refuse(self, why: str, error: Exception) -> None:
         self.refusal = str(error)
-        self._say(f"{why}, and cannot be used; everything goes on as before:\n{error}")
+        self._say(f"{why}, and cannot be used; everything continues as before:\n{error}")
 
 
 def _readable(fds: tuple[int, ...]) -> list[int]:

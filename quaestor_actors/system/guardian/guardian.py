@@ -178,7 +178,7 @@ class Guardian:
         for directory in self._other_directories:
             if (launcher := runtime_directory.launcher_of(directory)) is not None:
                 raise ConflictError(
-                    f"the cluster {self._spec.name!r} is running already (launcher pid {launcher}, {directory}): end "
+                    f"the cluster {self._spec.name!r} is running already (launcher pid {launcher}, {directory}): stop "
                     "it with `quaestor down`, or give the new one another clusterConfig.name or QUAESTOR_RUNTIME_DIR"
                 )
         for folder in self._folders:
@@ -228,7 +228,7 @@ class Guardian:
         configured = {each.agent_type for each in self._spec.agents}
         for name, pid in unconfigured_members(configured, self._agents_directory).items():
             to_end = ending_command([pid])
-            self._say(f"{name} runs on, and its agent is no longer configured; to end it: {to_end}")
+            self._say(f"{name} keeps running, but its agent is no longer configured; to stop it: {to_end}")
         check_ports(self._spec, self._endpoint, patience_s)
 
     def _end_leftover(self) -> bool:
@@ -240,7 +240,7 @@ class Guardian:
             leftover = processes.watch(marked)
         if leftover is None:
             return False
-        self._say(f"taking over from a launcher that was killed (actor system pid {leftover.process.pid})")
+        self._say(f"adopting the members of a launcher that was killed (actor system pid {leftover.process.pid})")
         kill_and_wait(leftover)
         return True
 
@@ -459,7 +459,7 @@ class Guardian:
         if request.goes_back or request.entry:
             if (entry := self._changes.earlier(request.entry)) is None:
                 which = (
-                    f"configuration {request.entry}" if request.entry else "good configuration before the present one"
+                    f"configuration {request.entry}" if request.entry else "good configuration before the current one"
                 )
                 self._answer(wanted, refusal=f"it has no {which}")
                 return
@@ -570,10 +570,10 @@ class Guardian:
         name, again, self._had_signal = min(asked).name, self._had_signal, True
         if again:
             self._stop_at = time.monotonic() + STOP_MARGIN_S + readiness.tree_ends_within_s(self._spec)
-            self._say(f"{name} again: ending members at once")
+            self._say(f"{name} again: killing members at once")
         elif self._stop_at is not None:
             # One signal means an orderly stop. Its sender may not know that `quaestor down` has begun one.
-            self._say(f"{name}: stopping already; the next signal ends members at once")
+            self._say(f"{name}: stopping already; the next signal kills members at once")
             return None
         else:
             self._say(f"{name}: stopping")

@@ -44,7 +44,7 @@ def end_members(spec: ClusterSpec, agents_directory: Path, *, say: Callable[[str
     left = _members_of(agents, agents_directory) if agents else []
     if not left:
         return False
-    say(f"ending members that the tree has left: {_named(left)}")
+    say(f"stopping members that the tree has left: {_named(left)}")
     for each in left:
         processes.signal_group(each.watched, signal.Signals[agents[each.agent].stop.signal])
     left = _living(left, POLITE_S)

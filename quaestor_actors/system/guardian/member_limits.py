@@ -86,7 +86,7 @@ class MemberLimits:
         if Controller.MEMORY in new and any(limits.memory_bytes for _, limits in existing):
             # "Memory Ownership" in the kernel's cgroup-v2 document: memory stays with the group that was charged.
             yield (
-                "the members that ran on have their limits again; "
+                "the members that kept running have their limits again; "
                 "the memory that they have taken so far does not count until they are restarted"
             )
 
@@ -109,10 +109,10 @@ class MemberLimits:
         try:
             control_groups.write(own.parent / "cgroup.subtree_control", " ".join(f"-{each}" for each in Controller))
         except OSError as error:
-            self._say(f"the service cannot start again while members run on: {error.strerror}: {error.filename}")
+            self._say(f"the service cannot start again while members keep running: {error.strerror}: {error.filename}")
             return
         if any(groups.existing()):
-            self._say("the members that run on have no limits until the service starts again")
+            self._say("the members that keep running have no limits until the service starts again")
 
 
 def _leave(home: Path, own_processes: Callable[[], Collection[int]]) -> None:

@@ -36,7 +36,7 @@ def running_in(base: Path) -> list[Path]:
     except PermissionError as error:
         raise OperationError(
             f"cannot read {base}: {error.strerror}; ask as {owner_of(base)}, who runs clusters there, or name another "
-            "folder in QUAESTOR_RUNTIME_DIR"
+            "directory in QUAESTOR_RUNTIME_DIR"
         ) from error
     return [directory for directory in directories if is_open(directory) and runtime_directory.is_running(directory)]
 
@@ -276,18 +276,18 @@ def _unreachable(directory: Path, actors: ProcessId) -> UnreachableCluster:
         remedy = f"start it again: {launch_command(directory)}"
     elif directory.is_dir():
         what = f"{name} runs (launcher pid {launcher}), but cannot write {directory}"
-        remedy = "make room there, and give the folder back to its user; a second later commands find the cluster again"
+        remedy = "free space there, and give the directory back to its user; commands find the cluster a second later"
     else:
         what = f"{name} runs (launcher pid {launcher}), but {directory} was removed, and it cannot restore it"
         missing = next(each for each in reversed((directory, *directory.parents)) if not each.exists())
-        remedy = f"create {missing} for its user, as a login does; a second later commands find the cluster again"
+        remedy = f"create {missing} for its user, as a login session does; commands find the cluster a second later"
     return UnreachableCluster(directory=directory, what=what, remedy=remedy)
 
 
 def _of_earlier_version(directory: Path, launcher: int) -> UnreachableCluster:
     end = shlex.join(("quaestor", "down", "--cluster", directory.name))
     what = f"{directory.name} runs (launcher pid {launcher}, of an earlier version), but {directory} was removed"
-    return UnreachableCluster(directory=directory, what=what, remedy=f"end it, and start it again: {end}")
+    return UnreachableCluster(directory=directory, what=what, remedy=f"stop it, and start it again: {end}")
 
 
 def record_of(directory: Path) -> SystemRecord:
@@ -298,7 +298,7 @@ def record_of(directory: Path) -> SystemRecord:
     """
     record = runtime_directory.read_system_record(directory)
     if record is None:
-        raise NotRunningError(f"the cluster {directory.name!r} has just ended")
+        raise NotRunningError(f"the cluster {directory.name!r} has just stopped")
     return record
 
 
