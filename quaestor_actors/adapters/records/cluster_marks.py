@@ -108,7 +108,7 @@ def _files_of(pids: Iterable[int]) -> Iterator[tuple[int, str, str]]:
         for file in files:
             # The process may close the file meanwhile.
             with contextlib.suppress(OSError):
-                yield pid, file, str(Path(file).readlink())
+                yield pid, file, os.readlink(file)  # noqa: PTH115 - Path takes several times as long
 
 
 def _is_among(inodes: Container[int], file: str) -> bool:
