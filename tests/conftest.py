@@ -5,12 +5,18 @@ from __future__ import annotations
 import gc
 import os
 import signal
+import sys
 import tempfile
 
 import pytest
 from support import profiles, second_chance
 
 profiles.load()
+
+# As in the Makefile, for those who call pytest themselves: with it, every process compiles changed modules anew.
+if profiles.PROFILE != "mutants":
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    sys.dont_write_bytecode = False
 
 # Whatever is imported and collected stays: to look through it for garbage again and again takes a fifth of all time.
 gc.disable()
@@ -25,8 +31,11 @@ os.environ["QUAESTOR_PEERS_DIR"] = f"{tempfile.gettempdir()}/no-peers-{os.getpid
 collect_ignore = ["limits"]
 """These change the control groups and services of their machine, so they run only if they are named: `make limits`."""
 
-LONG = ("cluster", "failure", "xds", "cli", "client")
-"""Folders of the files that take longest: the first ones to begin, so that no process is left with one at the end."""
+LONG = ("packaging", "cluster", "page", "peers", "failure", "xds", "system", "cli", "client")
+"""Directories of the files that take longest: they begin first, so that no process is left with one at the end.
+
+The installations of `packaging` keep a CPU busy. So they run beside `cluster`, which mostly waits, not beside `page`.
+"""
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -36,6 +36,8 @@ def empty(tmp_path: Path) -> Iterator[Shell]:
     path = [each for each in environment["PATH"].split(os.pathsep) if each != str(ROOT / ".venv" / "bin")]
     environment |= {
         "PATH": os.pathsep.join(path),
+        # Compiling every installed module takes a quarter of an installation; Python compiles those that it needs.
+        "PIP_COMPILE": "false",
         "QUAESTOR_RUNTIME_DIR": str(tmp_path / "run"),
         "QUAESTOR_LOG_DIR": str(tmp_path / "log"),
     }
