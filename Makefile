@@ -75,7 +75,7 @@ lint: $(LINT_READY) $(NODE_READY)
 	$(NODE_BIN)/biome ci --error-on-warnings --indent-style=space --line-width=120 $(PAGE)
 	$(NODE_BIN)/tsc --allowJs --checkJs --noEmit --strict --target es2023 --module es2022 $(PAGE)/main.js
 
-bench: $(RUN_READY)  ## Compare with other supervisors (about 20 minutes, best as root)
+bench: $(RUN_READY)  ## Compare with other supervisors (about 45 minutes, best as root)
 	$(BIN)/python benchmarks/supervisors.py
 
 balance: $(RUN_READY)  ## Measure the balancer: its speed, and how well it spreads load (about 100 minutes)

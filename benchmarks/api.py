@@ -151,24 +151,24 @@ def _measured(cluster: Cluster, api: ApiClient, what: str, rest_s: float) -> Ite
     yield Figure(text=f"{what}: memory of the API's process, PSS, MB", value=memory.pss / _MB, goal=45)
     yield Figure(text=f"{what}: the same, its own pages, MB", value=memory.uss / _MB)
     yield Figure(text=f"{what}: the same, with all that it shares with other actors (RSS), MB", value=memory.rss / _MB)
-    yield Figure(text=f"{what}: idle for {rest_s:g} s, % of a processor", value=_percent(pid, rest_s), goal=0.05)
+    yield Figure(text=f"{what}: idle for {rest_s:g} s, % of a CPU", value=_percent(pid, rest_s), goal=0.05)
     before = processes.scheduled_ns([pid])
     for _ in range(REQUESTS):
         api.get("/v1/status")
     spent_ms = (processes.scheduled_ns([pid]) - before) / 1e6 / REQUESTS
-    yield Figure(text=f"{what}: processor time of a status request, ms", value=spent_ms)
+    yield Figure(text=f"{what}: CPU time of a status request, ms", value=spent_ms)
     with ExitStack() as opened:
         before = processes.scheduled_ns([pid])
         clients = [opened.enter_context(Client(api.port)) for _ in range(CLIENTS)]
         spent_ms = (processes.scheduled_ns([pid]) - before) / 1e6 / CLIENTS
-        yield Figure(text=f"{what}: processor time to open the events for a client, ms", value=spent_ms)
-        text = f"{what}: {CLIENTS} clients open for {rest_s:g} s, % of a processor"
+        yield Figure(text=f"{what}: CPU time to open the events for a client, ms", value=spent_ms)
+        text = f"{what}: {CLIENTS} clients open for {rest_s:g} s, % of a CPU"
         yield Figure(text=text, value=_percent(pid, rest_s), goal=3)
         delays_ms: list[float] = []
         spent = _percent(pid, 0, lambda: delays_ms.extend(_crash_some(cluster, clients[0])))
         yield Figure(text=f"{what}: from a crash to a client, median ms", value=statistics.median(delays_ms), goal=200)
         yield Figure(text=f"{what}: the same, longest of {CRASHES}, ms", value=max(delays_ms), goal=200)
-        text = f"{what}: {CLIENTS} clients while {CRASHES} members crash one after the other, % of a processor"
+        text = f"{what}: {CLIENTS} clients while {CRASHES} members crash one after the other, % of a CPU"
         yield Figure(text=text, value=spent)
     memory = psutil.Process(pid).memory_full_info()
     yield Figure(text=f"{what}: memory afterwards, PSS, MB", value=memory.pss / _MB, goal=45)

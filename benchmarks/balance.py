@@ -26,7 +26,7 @@ EXAMPLE = "example: .venv/bin/python benchmarks/balance.py --workers 8 --utiliza
 
 NOTES = """* simulated on the same requests: all is known at once, and nothing takes time but the work.
 "ideal" is the shortest queue. A ratio is the mean over the seeds with its 95 % confidence interval.
-Work is exponential with a mean of {mean}: longer than the 50 ms of the targets, so that two processors can run the
+Work is exponential with a mean of {mean}: longer than the 50 ms of the targets, so that two CPUs can run the
 whole set-up. Utilisation and queueing are the same, all times are longer alike. What does not grow alike is what the
 balancer and gRPC take; "round robin" by "round robin *" shows how much of a figure is gRPC and this machine.
 """

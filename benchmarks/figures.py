@@ -136,8 +136,8 @@ METRICS = (
         Metric(name=f"services_{name}", sample=f"services_{name}", statistic=first, title=title, digits=digits)
         for name, title, digits in (
             ("start_s", f"{AGENTS[-1]} agents, {SERVICES} of them gRPC: all serve, s", 1),
-            ("start_members_cpu_s", "  processor time of the members, s", 1),
-            ("start_own_cpu_s", "  processor time of the tree, s", 1),
+            ("start_members_cpu_s", "  CPU time of the members, s", 1),
+            ("start_own_cpu_s", "  CPU time of the tree, s", 1),
             ("pss_mb", "  PSS of the tree, MB", 1),
             ("idle_percent", "  idle, % of a core", 3),
             ("reload_nothing_s", "  reload that changes nothing, s", 2),

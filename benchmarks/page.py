@@ -90,7 +90,7 @@ def _measured(browser: Browser, shop: Shop, what: str, rest_s: float) -> Iterato
     groups = {"server": [first.actor_pid("api")], "actors": involved}
     time.sleep(_SETTLE_S)
     closed = _percents(groups, rest_s)
-    yield Figure(text=f"{what}: no page, the API's process, % of a processor", value=closed["server"])
+    yield Figure(text=f"{what}: no page, the API's process, % of a CPU", value=closed["server"])
     yield Figure(text=f"{what}: the same with the actors api, root and hosts of each host", value=closed["actors"])
     with ExitStack() as stack:
         pages = [stack.enter_context(opened(browser, shop.url)) for _ in range(PAGES)]
@@ -99,7 +99,7 @@ def _measured(browser: Browser, shop: Shop, what: str, rest_s: float) -> Iterato
         groups["browser"] = [each.pid for each in psutil.Process().children(recursive=True) if "chrom" in each.name()]
         time.sleep(_SETTLE_S)
         busy = _percents(groups, rest_s)
-        yield Figure(text=f"{what}: {PAGES} pages, the API's process, % of a processor", value=busy["server"], goal=3)
+        yield Figure(text=f"{what}: {PAGES} pages, the API's process, % of a CPU", value=busy["server"], goal=3)
         yield Figure(text=f"{what}: the same with the actors api, root and hosts of each host", value=busy["actors"])
         yield Figure(text=f"{what}: the browser, for each page, %", value=busy["browser"] / PAGES)
         # They are on the last host, so their news has the longest way.

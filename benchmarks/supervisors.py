@@ -87,7 +87,7 @@ def _conditions(session: Session) -> dict[str, object]:
     listener = new_listener()
     listener.close()
     return {
-        "machine": f"{platform.system()} {platform.release()}, {os.cpu_count()} processors",
+        "machine": f"{platform.system()} {platform.release()}, {os.cpu_count()} CPUs",
         "python": platform.python_version(),
         "at": time.strftime("%Y-%m-%d %H:%M:%S"),
         "clock": listener.description,

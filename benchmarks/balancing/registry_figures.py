@@ -66,7 +66,7 @@ class Found:
 
 FIRST_VIEW_HEAD = (
     f"{'':9}{'seconds from the start until':>45}{'alone':>8}{'':>11}\n"
-    f"{'locations':>9}{'follows':>9}{'health':>9}{'loads':>9}{'SERVING':>9}{'all':>9}{'list s':>8}{'processor s':>13}"
+    f"{'locations':>9}{'follows':>9}{'health':>9}{'loads':>9}{'SERVING':>9}{'all':>9}{'list s':>8}{'CPU s':>13}"
 )
 
 

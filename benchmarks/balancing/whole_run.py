@@ -52,9 +52,7 @@ def run(measure: Callable[[Path], int], *, in_memory: bool = False) -> int:
 
 def conditions() -> str:
     """Return what the figures of this run depend on."""
-    machine = (
-        f"{platform.system()} {platform.release()}, {os.cpu_count()} processors, Python {platform.python_version()}"
-    )
+    machine = f"{platform.system()} {platform.release()}, {os.cpu_count()} CPUs, Python {platform.python_version()}"
     return f"{time.strftime('%Y-%m-%d %H:%M:%S')}, {machine}, load before {os.getloadavg()[0]:.2f}"
 
 

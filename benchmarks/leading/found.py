@@ -58,7 +58,7 @@ LINES = (
     Line(sample="stale_writes", title="writes through old terms, accepted", statistic=sum, digits=0, limit=0.0),
     Line(sample="alone_s", title="without a majority the leader leads on for, s"),
     Line(sample="import_ms", title="import, median ms", limit=50.0),
-    Line(sample="import_worked_ms", title="import, processor time, median ms"),
+    Line(sample="import_worked_ms", title="import, CPU time, median ms"),
     Line(sample="import_mb", title="import, memory, median MB", limit=6.0),
     Line(sample="member_mb", title="memory of a member, MB"),
     Line(sample="daemon_mb", title="memory of the peers daemon, MB", limit=45.0),
