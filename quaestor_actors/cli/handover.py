@@ -4,7 +4,7 @@ Starting Python and importing takes nine tenths of the time of a command such as
 to nothing. If anything is unusual, or no launcher answers at once, it hands nothing over, and the command runs in its
 own process.
 
-docs/architecture.md describes both sides. The other one is `cli.command_server`.
+docs/design.md describes both sides. The other one is `cli.command_server`.
 """
 
 from __future__ import annotations

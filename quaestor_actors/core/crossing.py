@@ -1,7 +1,7 @@
 """The base of all messages between hosts, which may run different versions.
 
 A message, and each part of it, travels as its class and its fields by name. A receiver of another version ignores
-fields that it does not know, and uses the defaults of missing ones. docs/architecture.md has the rules that follow from
+fields that it does not know, and uses the defaults of missing ones. docs/design.md has the rules that follow from
 this.
 """
 

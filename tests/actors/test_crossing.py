@@ -1,4 +1,4 @@
-"""Messages between hosts of different versions: checks of the rules in docs/architecture.md."""
+"""Messages between hosts of different versions: checks of the rules in docs/design.md."""
 
 from __future__ import annotations
 
@@ -195,7 +195,7 @@ def test__classes_between_hosts__all_travel_by_name() -> None:
 
 
 def test__classes_between_hosts__have_changed_only_by_the_rules() -> None:
-    """If it fails for a new field, give it a default and rewrite the list; else see docs/architecture.md."""
+    """If it fails for a new field, give it a default and rewrite the list; else see docs/design.md."""
     lines = [f"protocol {crossing.OLDEST} to {crossing.NEWEST}"]
     for kind in sorted(MESSAGES, key=WIRE_NAMES.__getitem__):
         lines.append(WIRE_NAMES[kind])

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import pytest
 from support.cluster import ROOT
+from support.project_files import project_files
 
 RETIRED = {
     r"(sub)?folders?": "directory",
@@ -40,7 +41,8 @@ PACKAGE = ROOT / "quaestor_actors"
 _CODE = re.compile(r"`[\w.-]+`|[\w-]+\.(pem|py)\b|no-folder")
 """Names that stay as they are: a field or a value in backquotes, a file, and a kind of fault of `quaestor chaos`."""
 
-_UNCHECKED = {PACKAGE / "config" / "keys" / "descriptions.py"}
+_NAMES = re.compile(r"`[\w./-]+`|`FAULTS=`|--faults|\binjects? faults|every fault")
+"""In the manual also: paths, options, and injected faults."""
 
 _NO_PROSE = {
     "Go on?": "the prompt",
@@ -118,9 +120,16 @@ def quoted(file: Path) -> Iterator[Text]:
 
 
 def test__help_and_messages__have_no_retired_word() -> None:
-    files = sorted(set(PACKAGE.rglob("*.py")) - _UNCHECKED)
+    files = sorted(PACKAGE.rglob("*.py"))
     texts = [text for file in files for text in literals(file, file.read_text(encoding="utf-8"))]
     assert len(texts) > 1000
+    assert not (found := complaints(texts)), "\n".join(found)
+
+
+def test__manual__has_no_retired_word() -> None:
+    files = [ROOT / name for name in project_files(untracked=True) if name.endswith(".md")]
+    assert len(files) > 50
+    texts = [Text(file, 1, _NAMES.sub("_", file.read_text(encoding="utf-8"))) for file in files]
     assert not (found := complaints(texts)), "\n".join(found)
 
 

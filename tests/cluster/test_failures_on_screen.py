@@ -24,7 +24,7 @@ COLUMNS = 80
 SHOWN_FOLDER = "/srv/the-shop"
 """In the page, instead of the folder of the test."""
 
-QUICK = {"A program does not start", "A folder is missing"}
+QUICK = {"A program does not start", "A directory is missing"}
 
 pytestmark = pytest.mark.skipif(TMUX is None, reason="tmux is not installed")
 

@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-import io
 import os
 import re
 import shutil
-import subprocess
-import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from support.cluster import ROOT
 from support.host_cluster import PATIENCE_S, SLEEPERS, HostCluster, make_hosts, start_hosts
+from support.project_files import unpack_first_release
 from support.waiting import wait_until
 
 from quaestor_actors.cli.drawing.status import APPLY
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
-
-
-FIRST_RELEASE = "0e56f8c"
 
 
 @pytest.fixture
@@ -135,15 +130,8 @@ def test__host_of_an_incompatible_version__is_reported(tmp_path: Path, two: list
 
 
 def test__host_of_the_first_release__works_with_the_others(tmp_path: Path, two: list[HostCluster]) -> None:
-    released = subprocess.run(
-        ["git", "archive", FIRST_RELEASE, "quaestor_actors"], cwd=ROOT, capture_output=True, check=False
-    )
-    if released.returncode:
-        pytest.skip("the history of this checkout does not reach back to the first release")
-    with tarfile.open(fileobj=io.BytesIO(released.stdout)) as archive:
-        archive.extractall(tmp_path / "released", filter="data")
     first, second = two
-    run_by(second, tmp_path / "released")
+    run_by(second, unpack_first_release(tmp_path / "released"))
     start_hosts(two)
     for host, member in ((first, "Sleeper/1@a2"), (second, "Sleeper/1@a1")):
         answer = host.run("restart", member)

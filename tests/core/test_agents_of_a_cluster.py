@@ -230,11 +230,11 @@ def test__stop_ranks__no_dependencies__all_at_once() -> None:
     assert cluster_agents.stop_ranks([agent("A"), agent("B"), agent("C", ("X", SERVING))]) == {"A": 0, "B": 0, "C": 0}
 
 
-# docs/supervision.md
+# docs/development.md
 
 
 def test__documented_tests__all_exist() -> None:
-    page = (ROOT / "docs" / "supervision.md").read_text()
+    page = (ROOT / "docs" / "development.md").read_text()
     named = set(re.findall(r"`(test__\w+)`", page))
     existing = {
         name

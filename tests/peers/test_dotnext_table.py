@@ -1,4 +1,4 @@
-"""docs/dotnext.md names only calls and arguments that exist."""
+"""docs/from-dotnext.md names only calls and arguments that exist."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from pathlib import Path
 
 from quaestor_actors.cluster import Cluster, Etcd, LeaderOnly, Sender, State, Term, aio
 
-ROWS = re.findall(r"^\| .+? \| (.+) \|$", (Path(__file__).parents[2] / "docs" / "dotnext.md").read_text(), re.MULTILINE)
+PAGE = Path(__file__).parents[2] / "docs" / "from-dotnext.md"
+ROWS = re.findall(r"^\| .+? \| (.+) \|$", PAGE.read_text(), re.MULTILINE)
 CODE = [code for row in ROWS for code in re.findall(r"`([^`]+)`", row)]
 OBJECTS = {"cluster": (Cluster, aio.Cluster), "term": (Term,), "state": (State,), "sender": (Sender,)}
 

@@ -23,7 +23,7 @@ def blocks_in(page: str) -> list[tuple[str, str]]:
     return re.findall(r"^```(\w+)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
 
 
-PAGES = ("peers", "peers-state", "peers-hosts")
+PAGES = ("peers", "peers-state", "peers-hosts", "from-qcluster")
 PROGRAMS = [
     pytest.param(text, output if kind == "text" else "", id=f"{page}, program {number}")
     for page in PAGES

@@ -146,7 +146,7 @@ FAILURES = {
         state="serving",
         failures=0,
     ),
-    "A folder is missing": Failure(
+    "A directory is missing": Failure(
         program=LISTENS, keys="probe: tcp\nworkingDirectory: /srv/shop/current", state="pending", failures=0
     ),
     "The interpreter is missing": Failure(

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import io
 import shutil
 import subprocess
+import tarfile
 from pathlib import Path
 
+import pytest
 from support.cluster import ROOT
 
 _METADATA = "quaestor_actors.egg-info"
+_FIRST_RELEASE = "0e56f8c"
 
 
 def git(directory: Path, *arguments: str) -> str:
@@ -37,3 +41,14 @@ def make_checkout(clone: Path) -> Path:
     git(clone, "add", "--all")
     git(clone, "commit", "--quiet", "--message", "The present files")
     return clone
+
+
+def unpack_first_release(directory: Path) -> Path:
+    """Put the package of version 0.1.0 into a directory, and return that. Skip the test if git does not have it."""
+    command = ["git", "archive", _FIRST_RELEASE, "quaestor_actors"]
+    released = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    if released.returncode:
+        pytest.skip("the history of this checkout does not reach back to the first release")
+    with tarfile.open(fileobj=io.BytesIO(released.stdout)) as archive:
+        archive.extractall(directory, filter="data")
+    return directory

@@ -7,348 +7,316 @@ from __future__ import annotations
 
 DESCRIPTIONS: dict[str, dict[str, str]] = {
     "clusterConfig": {
-        "name": "The name of the cluster in commands and files.",
-        "heartBeatIntervalSeconds": "Period of the health checks that back up pushed changes. Default: 30.",
-        "memberResponseTimeOutSeconds": "Deadline of one health check. Default: 5.",
-        "memberMaxShutdownTimeSeconds": "Time from the stop signal to SIGKILL; 0 kills at once. Default: 45.",
+        "name": "The cluster's name in commands and paths.",
+        "heartBeatIntervalSeconds": (
+            "The interval of health checks. gRPC servers also push each change at once. Default: 30."
+        ),
+        "memberResponseTimeOutSeconds": "The deadline of one health check. Default: 5.",
+        "memberMaxShutdownTimeSeconds": "The time from the stop signal to SIGKILL; 0 kills at once. Default: 45.",
         "memberMaxStartupRetries": "The cluster gives a member up after this many failed starts in a row. Default: 25.",
         "strategy": (
-            "Which other agents start again together with one that gave up: `one_for_one` none, `one_for_all`"
-            " all, `rest_for_one` those after it. Default: one_for_one."
+            "The agents that restart with one that gave up: `one_for_one` none, `one_for_all` all, "
+            "`rest_for_one` those after it. Default: one_for_one."
         ),
         "intensity": (
-            "An agent that gave up starts again, unless more than this many gave up within the period. Default: 0."
+            "The cluster restarts an agent that gave up, unless more than this many gave up within the "
+            "period. Default: 0."
         ),
         "periodSeconds": (
-            "An agent that gave up starts again, unless more than this many gave up within the period. Default: 60."
+            "The cluster restarts an agent that gave up, unless more than this many gave up within the "
+            "period. Default: 60."
         ),
         "autoShutdown": (
-            "Ends the cluster with exit code 0 when `any_significant` or `all_significant` agents have done "
+            "Stops the cluster with exit code 0 when `any_significant` or `all_significant` agents have done "
             "their work. Default: never."
         ),
-        "caCertificateFile": (
-            "PEM file of the authorities that may sign members' certificates; see TLS. Default: the system's roots."
-        ),
+        "caCertificateFile": "The CA certificates for members, as PEM; see TLS. Default: the system's CAs.",
         "applyChanges": (
-            "When a changed file takes effect: `automatic`, as soon as it is saved, or `manual`, with "
-            "`quaestor apply` or SIGHUP. Default: automatic."
+            "When a changed file takes effect: `automatic` when you save it, `manual` at `quaestor apply` or "
+            "SIGHUP. Default: automatic."
         ),
         "failedChange": (
-            "What follows if a new process fails with a changed configuration: `roll_back` brings back the "
-            "last good one, `pause` leaves all members as they are. Default: roll_back."
+            "The reaction to a failed change: `roll_back` restores the last good configuration, `pause` "
+            "leaves all members as they are. Default: roll_back."
         ),
-        "logLevel": "Level of the cluster's own log: `debug`, `info`, `warning` or `error`. Default: info.",
-        "metrics": "Address for Prometheus, `{port: 9150}`: a mapping with the next two keys.",
-        "port": "Of `metrics`: the port.",
+        "logLevel": "The level of the cluster's own log: `debug`, `info`, `warning` or `error`. Default: info.",
+        "metrics": "The endpoint for Prometheus: `{port: 9150}`.",
+        "port": "In `metrics`: the port.",
         "host": (
-            "Of `metrics`: the address, or its name. There is no login, so open it only to readers of the "
-            "metrics. Default: 127.0.0.1."
+            "In `metrics`: the address or host name to listen on. The endpoint has no authentication. "
+            "Default: 127.0.0.1."
         ),
-        "api": "HTTP API for programs, `{port: 5180}`: a mapping with the keys of `api`.",
-        "notify": "Mapping from names to those who hear of incidents, see `notify`.",
-        "actors": "Mapping from names to actors of your own, see `actors`.",
-        "hosts": "Mapping from names to the machines of the cluster, see below. Default: this machine alone.",
-        "address": "Of one of `hosts`: the IPv4 address by which the other hosts reach it.",
-        "adminPort": "Of one of `hosts`: the port of its actors. Default: 7071.",
-        "capabilities": (
-            "Of one of `hosts`: abilities that not every host has, `[camera, gpu]`; actors may require them."
-        ),
+        "api": "The HTTP API: `{port: 5180}`.",
+        "notify": "The receivers of alerts, by name.",
+        "actors": "Your own actors, by name.",
+        "hosts": "The machines of the cluster, by name: `{a1: {address: 10.0.0.7}}`. Default: this machine alone.",
+        "address": "In a host: the IPv4 address at which the other hosts reach it.",
+        "adminPort": "In a host: the port of its actor system. Default: 7071.",
+        "capabilities": "In a host: labels that actors may require, such as `[camera, gpu]`.",
         "allowedNetworks": (
-            "Further networks, such as `10.0.0.0/24`, or addresses that may connect to the ports of actors. "
-            "Default: the hosts alone."
+            "Further addresses or networks that may connect to the actors, such as `10.0.0.0/24`. Default: "
+            "the hosts alone."
         ),
-        "cookieFile": (
-            "File with the secret that all hosts share; a relative path starts at the folder of the "
-            "configuration. Default: `QUAESTOR_COOKIE`."
-        ),
-    },
-    "api": {
-        "port": "The port.",
-        "host": "The address, or its name. Before you open it to a network, give it a certificate. Default: 127.0.0.1.",
-        "hostNames": "Further names by which clients reach it, as a list; requests with other names are refused.",
-        "certificate": "PEM files for TLS; see TLS.",
-        "privateKeyFile": "PEM files for TLS; see TLS.",
-        "tokensFile": "File with the tokens of clients, which only the user of the cluster can read.",
-    },
-    "notify": {
-        "program": (
-            "Command that gets each message on its standard input, as JSON; `/usr/local/bin/page --urgent`. "
-            "It runs as the cluster's user."
-        ),
-        "webhook": "HTTP request for each message: a mapping with the keys `url`, `headers` and `body`.",
-        "mail": "Mail for each message: a mapping with the keys from `host` to `password`.",
-        "secretsFile": (
-            "File with a line `NAME SECRET` for each `{secret:NAME}` in `webhook` and `mail`; only the user "
-            "of the cluster may read it."
-        ),
-        "incidents": (
-            "Kinds of incidents: `given_up`, `unhealthy`, `host_lost`, `etcd_away`, `deploy_failed`, "
-            "`certificate`, `job_failed`. Default: all."
-        ),
-        "agents": "Names of agents and actors; only their incidents count. Default: all incidents.",
-        "unhealthySeconds": (
-            "Time for which a member must be unhealthy, a host lost, or etcd away, before it is an incident. "
-            "Default: 60."
-        ),
-        "url": "Of `webhook`: the address, which may be a secret.",
-        "headers": 'Of `webhook`: mapping with further headers, `{Authorization: "Bearer {secret:token}"}`.',
-        "body": (
-            "Of `webhook`: what is sent as JSON. Its texts may have placeholders such as `{Summary}`. "
-            "Default: the message."
-        ),
-        "host": "Of `mail`: the SMTP server.",
-        "port": "Of `mail`: its port; 465 means TLS from the start, any other one STARTTLS. Default: 587.",
-        "from": "Of `mail`: the address of the sender.",
-        "to": "Of `mail`: the addresses of those who get it.",
-        "user": "Of `mail`: the login; the password is `{secret:NAME}`.",
-        "password": "Of `mail`: the login; the password is `{secret:NAME}`.",
-    },
-    "actors": {
-        "class": (
-            "`package.module:Class`, a subclass of `quaestor_actors.actor.Actor`; installed beside quaestor, "
-            "in PYTHONPATH, or in the folder of the configuration."
-        ),
-        "settings": "Mapping: the arguments of the class, by name.",
-        "hosts": "Names of the hosts that run the actor, one on each. Default: all with the required capabilities.",
-        "requires": (
-            "Capabilities that a host needs to run the actor, `[camera]`, beside those that its class requires."
-        ),
-        "restart": (
-            "When the actor restarts: `permanent` after every end, `transient` after every end but "
-            "`finish()`, `temporary` never. Default: permanent."
-        ),
-        "intensity": (
-            "After more restarts than this within the period the cluster gives the actor up: it is `failed`. "
-            "Default: no limit."
-        ),
-        "periodSeconds": (
-            "After more restarts than this within the period the cluster gives the actor up: it is `failed`. "
-            "Default: 60."
-        ),
-        "essential": "If the actor is given up, the cluster ends on this host with exit code 1. Default: false.",
+        "cookieFile": "The file with the secret that all hosts share. Default: `QUAESTOR_COOKIE`.",
     },
     "agents": {
         "agentType": (
-            "Any name; `LoadBalancer` without `executablePath` is the built-in balancer, `KeyValueStore` is etcd."
+            "The agent's name. `LoadBalancer` without `executablePath` is the built-in balancer, and "
+            "`KeyValueStore` is etcd."
         ),
         "executablePath": (
-            "Absolute, or relative to the configuration's folder, else to the current one, else in PATH. "
-            "Quaestor's own Python runs a `.py` file that is not executable."
+            "The program. quaestor searches the configuration's directory, the current directory, then PATH. "
+            "Its own Python runs a `.py` file that is not executable."
         ),
-        "commandLineArguments": (
-            "One string, split into words as in a shell; `{HostName}` and `{Port}` stand for those of the member."
-        ),
+        "commandLineArguments": "One string, split into words as in a shell. It may contain `{Port}` and `{HostName}`.",
         "environmentVariables": (
-            "Added to the launcher's environment; `{HostName}` and `{Port}` stand for those of the member."
+            "Variables that are added to the launcher's environment. They may contain `{Port}` and `{HostName}`."
         ),
-        "envFile": "A private file with further variables, or a list of them; see secrets.",
-        "workingDirectory": "Absolute, or relative to the folder of the configuration. Default: the launcher's.",
+        "envFile": "A private file with secret variables, or a list of files.",
+        "workingDirectory": "The directory in which members start. Default: the launcher's.",
         "user": (
-            "Name or number of the user, whose groups the members get; only root can set another user. "
-            "Default: the launcher's."
+            "The name or number of the user. Members also get that user's groups. Only root can set another "
+            "user. Default: the launcher's."
         ),
-        "umask": "Octal, with its leading zero: `022`. Default: the launcher's.",
-        "rlimits": "E.g. `{nofile: 4096, core: unlimited}`: names of getrlimit(2) in lower case, soft and hard alike.",
+        "umask": "An octal number with its leading zero: `022`. Default: the launcher's.",
+        "rlimits": (
+            "Limits of getrlimit(2) in lower case, such as `{nofile: 4096, core: unlimited}`. Each sets the "
+            "soft and the hard limit."
+        ),
         "memoryLimitMegabytes": (
-            "The most memory of each member with all its children; above it the kernel kills the member, see "
-            "limits. 0: no limit. Default: 0."
+            "The memory limit of each member with its children. The kernel kills a member that exceeds it. 0:"
+            " no limit. Default: 0."
         ),
         "cpuLimit": (
-            "The most processors that each member with all its children keeps busy, e.g. `0.5`; at least "
-            "0.01. 0: no limit. Default: 0."
+            "The CPUs that each member with its children may use, such as `0.5`; at least 0.01. 0: no limit. "
+            "Default: 0."
         ),
-        "processCount": "Members, named `TYPE/1`, `TYPE/2`, ... Default: 1.",
-        "ports": "One for each member: `[5161, 5170]`, or a range, `5161-5164`. Default: free ones.",
+        "processCount": "The number of members. They are named `TYPE/1`, `TYPE/2` and so on. Default: 1.",
+        "ports": "One port for each member: a list, `[5161, 5170]`, or a range, `5161-5164`. Default: free ones.",
         "startupWaitSeconds": (
-            "Time within which a new member must serve; time in which others used the processors does not "
-            "count. Default: 8."
+            "The time within which a new member must serve. Time that it waits for a CPU does not count. Default: 8."
         ),
         "startConcurrency": (
-            "The number of members that may start at the same time; the default counts those of all agents "
-            "together, each for 5 seconds at most. Default: 4 per processor."
+            "How many members may start at once. The default counts all agents together, and each member for "
+            "at most 5 seconds. Default: 4 per CPU."
         ),
         "dependsOn": (
-            "Mapping from other agent types to the state that they must reach before this agent starts: "
-            "`serving` (every member serves), `started` (every member has a process, or has completed), "
-            "`completed` (every member has ended normally); a list means `serving`. Agents stop in the "
-            "reverse order."
+            "The agents that must be ready first: `{Db: serving}`. `serving`: every member serves. `started`:"
+            " every member has a process or has completed. `completed`: every member has exited normally. A "
+            "list means `serving`. Agents stop in reverse order."
         ),
-        "hostName": (
-            "Host name by which health checks and clients reach the members. Default: localhost; with `hosts`"
-            " of the cluster or of etcd, that of the member's host."
-        ),
-        "useTLS": "Health checks and the balancer use TLS; see TLS. Default: false.",
-        "clientCertificate": (
-            "PEM files for members that ask clients for a certificate; the first file may contain the key, too."
-        ),
-        "clientPrivateKeyFile": (
-            "PEM files for members that ask clients for a certificate; the first file may contain the key, too."
-        ),
-        "caCertificateFile": (
-            "PEM file of the authorities that may sign members' certificates. Default: that of "
-            "`clusterConfig` or `loadBalancerConfig`, else the system's roots."
-        ),
+        "probe": "The kind of health check: `grpc`, `tcp`, `http`, `exec` or `none`. Default: grpc.",
         "serviceNames": (
-            "GRPC services that are checked and registered, each by itself; without any, the whole server is "
-            "checked, and nothing is registered."
+            "The services to check and register, each by itself. Without any, the whole server is checked, "
+            "and nothing is registered."
         ),
-        "probe": (
-            "`grpc` (pushed by `Health.Watch`, else asked by `Check`), `tcp`, `http` (https with `useTLS`), "
-            "`exec`, or `none`: every live process counts as serving. Default: grpc."
-        ),
-        "probePath": "Of `http`: the path of the request; a status from 200 to 399 means healthy. Default: /.",
-        "probeCommand": (
-            "Of `exec`, required: a command that exits with 0 if the member is healthy. It has `{HostName}` "
-            "and `{Port}`, and runs as the cluster's user."
-        ),
-        "probeIntervalSeconds": "Time between two checks. Default: `heartBeatIntervalSeconds`.",
-        "probeTimeoutSeconds": (
-            "Deadline of one check. It detects a process that hangs, which `tcp` cannot. Default: "
-            "`memberResponseTimeOutSeconds`."
-        ),
+        "probePath": "For `http`: the path of the request. Default: /.",
+        "probeCommand": "For `exec`, required: a command that exits with 0 if the member is healthy.",
+        "probeIntervalSeconds": "The time between two checks. Default: `heartBeatIntervalSeconds`.",
+        "probeTimeoutSeconds": "The deadline of one check. Default: `memberResponseTimeOutSeconds`.",
         "failureThreshold": (
-            "A member is unhealthy after this many failed checks in a row. Clients no longer get it after the"
-            " first. Default: 1."
+            "A member is unhealthy after this many failed checks in a row. It leaves discovery after the "
+            "first. Default: 1."
         ),
         "maxBusySeconds": (
-            "Of `grpc`: a member that accepts connections, but has answered no check for this long, is "
-            "replaced. Until then it counts as busy, and keeps running. Default: 600."
+            "For `grpc`: the cluster replaces a busy member that answers no check for this long. Default: 600."
         ),
+        "hostName": (
+            "The name at which health checks and clients reach the members. Default: localhost; with several "
+            "hosts, the host's address."
+        ),
+        "useTLS": "Health checks and the balancer connect with TLS. Default: false.",
+        "clientCertificate": (
+            "PEM files for members that require a client certificate. The first file may also hold the key."
+        ),
+        "clientPrivateKeyFile": (
+            "PEM files for members that require a client certificate. The first file may also hold the key."
+        ),
+        "caCertificateFile": (
+            "The CA certificates for these members, as PEM. Default: that of `clusterConfig` or "
+            "`loadBalancerConfig`, else the system's CAs."
+        ),
+        "excludeFromServiceRegistry": "Members run, but clients do not get their locations. Default: false.",
         "restart": (
-            "When a member restarts: `permanent` after every end, `transient` after an abnormal end, "
-            "`temporary` never. Default: permanent."
+            "When a member restarts: `permanent` always, `transient` after an abnormal end, `temporary` "
+            "never. Default: permanent."
         ),
         "strategy": (
-            "Which members restart with one that ended: `one_for_one` none, `one_for_all` all, `rest_for_one`"
-            " those after it. Default: one_for_one."
+            "The members that restart with one that ended: `one_for_one` none, `one_for_all` all, "
+            "`rest_for_one` those after it. Default: one_for_one."
         ),
         "intensity": (
-            "The agent gives up after more restarts than this within the period, counted over all members. "
-            "Its members are then `failed`, and can be started by hand. Default: no limit."
+            "The agent gives up after more than this many restarts of its members within the period. Default: no limit."
         ),
         "periodSeconds": (
-            "The agent gives up after more restarts than this within the period, counted over all members. "
-            "Its members are then `failed`, and can be started by hand. Default: 60."
+            "The agent gives up after more than this many restarts of its members within the period. Default: 60."
         ),
         "essential": (
-            "If the agent gives up, or gives up one member, the cluster ends with exit code 1. Default: false."
+            "The cluster stops with exit code 1 if the agent gives up, or gives up one member. Default: false."
         ),
         "significant": (
-            "The agent counts for the cluster's `autoShutdown`; not allowed with `restart: permanent`. Default: false."
+            "The agent counts for the cluster's `autoShutdown`. It needs `restart: transient` or `temporary`."
+            " Default: false."
         ),
         "autoShutdown": (
-            "Ends the agent when `any_significant` (one) or `all_significant` of its members have done their "
-            "work; not allowed with `restart: permanent`. Default: never."
+            "Stops the agent when `any_significant` (one) or `all_significant` of its members have done their"
+            " work. It needs `restart: transient` or `temporary`. Default: never."
         ),
-        "backoffInitialSeconds": "Pause before the second restart in a row; the first is at once. Default: 0.5.",
-        "backoffFactor": "Factor by which each further pause grows, 1 or more. Default: 2.",
-        "backoffMaxSeconds": "Longest pause. Default: 30.",
-        "backoffJitter": "Fraction of a pause, 0 to 1, by which it varies at random. Default: 0.1.",
-        "stableSeconds": "After serving this long, a member's earlier failures no longer count. Default: 30.",
+        "backoffInitialSeconds": "The delay before the second restart in a row. The first is immediate. Default: 0.5.",
+        "backoffFactor": "The factor by which each further delay grows; at least 1. Default: 2.",
+        "backoffMaxSeconds": "The longest delay. Default: 30.",
+        "backoffJitter": "The fraction by which a delay varies at random, from 0 to 1. Default: 0.1.",
+        "stableSeconds": "After a member has served this long, its earlier failures no longer count. Default: 30.",
         "clusterShutdownAction": (
-            "`None`: members keep running, and the next start adopts them; `Kill`: they are ended. Default: None."
+            "What happens to members when the cluster stops. `None`: they keep running, and the next start "
+            "adopts them. `Kill`: they stop. Default: None."
         ),
         "drainSeconds": (
-            "Time for open requests after the member is deregistered. It ends early when the load report "
-            "shows an idle member, and is skipped without load reports. Default: 10."
+            "The longest wait for running requests before the stop signal. It applies only to members that "
+            "report their load. Default: 10."
         ),
-        "stopSignal": "The signal that asks a member to end; its whole process group gets it. Default: SIGTERM.",
+        "stopSignal": "The signal that asks a member to exit. Its whole process group gets it. Default: SIGTERM.",
         "maxShutdownTimeSeconds": (
-            "Time from that signal to SIGKILL of the whole group; 0 kills at once. Default: "
+            "The time from the stop signal to SIGKILL of the process group; 0 kills at once. Default: "
             "`memberMaxShutdownTimeSeconds`."
         ),
-        "recyclingIntervalHours": "Age at which an idle member is replaced, ±10 %; 0: never. Default: 0.",
-        "recyclingMemoryMegabytes": "Resident memory above which an idle member is replaced; 0: never. Default: 0.",
+        "recyclingIntervalHours": "The age at which an idle member is replaced, ±10 %. 0: never. Default: 0.",
+        "recyclingMemoryMegabytes": "The resident memory above which an idle member is replaced. 0: never. Default: 0.",
         "maxUnavailable": (
-            "The number of members that may be out of service at once for recycling, and for a changed "
-            "configuration or `restart --rolling` if they have no successor. Failed members count; those that"
-            " were stopped or drained by hand do not. Default: 1."
+            "How many members may be down at once for recycling, or for a replacement without a successor. "
+            "Failed members count. Members that you stopped or drained do not. Default: 1."
         ),
         "maxSurge": (
-            "The number of members that may have a successor beside them, which serves before its member "
-            "ends; 0: members end first. Default: `maxUnavailable`; 0 for members that are not `permanent` or"
-            " have `probe: none`."
+            "How many members may have a successor at once. 0: members stop first. Default: `maxUnavailable`;"
+            " 0 for members that are not `permanent` or have `probe: none`."
         ),
-        "settleSeconds": (
-            "Time for which the first successor with a changed configuration must serve before the others "
-            "follow. Default: 5."
+        "settleSeconds": "How long the first successor must serve before the others follow. Default: 5.",
+        "logMaxMegabytes": "The size at which a member's log is rotated. 0: never. Default: 10.",
+        "logFiles": "How many rotated files are kept. Default: 5.",
+        "hosts": (
+            "The hosts that run the agent, each with `processCount` members. For `KeyValueStore`: the hosts "
+            "of etcd. Default: all."
         ),
-        "logMaxMegabytes": "Size at which a member's output file `TYPE-N.log` is rotated; 0: never. Default: 10.",
-        "logFiles": "The number of rotated files to keep; `TYPE-N.log.1` is the newest. Default: 5.",
-        "floating": "For members that may run on any host, see below: a mapping with the next three keys.",
-        "count": "Of `floating`: the number of members on all hosts together. Default: 1.",
-        "spread": "Of `floating`: no host runs a second member while another host has none. Default: true.",
-        "prefer": "Of `floating`: preferred hosts, the best first; a running member is not moved for them.",
+        "floating": "Makes the members move between hosts: `{count: 2, prefer: [a1]}`.",
+        "count": "In `floating`: the number of members on all hosts together. Default: 1.",
+        "spread": "In `floating`: a host gets a second member only when every host has one. Default: true.",
+        "prefer": "In `floating`: the preferred hosts, best first. A running member does not move for them.",
         "schedule": (
-            'When the job runs: a cron expression in quotes, `"*/5 * * * *"`, or `@daily`; `manual`: only '
-            "with `quaestor run-now`."
+            'When the job runs: a cron expression in quotes, such as `"*/5 * * * *"` or `"@daily"`, or '
+            "`manual` for `quaestor run-now` alone."
         ),
-        "timeZone": "Of a job: the zone of its schedule, `Europe/Berlin`. Default: the machine's.",
+        "timeZone": "The time zone of the schedule, such as `Europe/Berlin`. Default: the machine's.",
         "missedRuns": (
-            "Of a job that could not start within a minute of its time: `skip` waits for the next time, "
-            "`catch_up` runs it once as soon as possible. Default: skip."
+            "For a run that cannot start within a minute of its time: `skip` drops it, `catch_up` runs it as "
+            "soon as possible. Default: skip."
         ),
         "overlappingRuns": (
-            "Of a job that is due while it still runs: `skip` leaves that time out, `queue` runs it once more"
-            " afterwards, `replace` stops the present run first. Default: skip."
+            "For a run that is due while the last one still runs: `skip` drops it, `queue` runs it "
+            "afterwards, `replace` stops the last one first. Default: skip."
         ),
-        "maxRunSeconds": "Of a job: a run that takes longer is stopped, and has failed. Default: no limit.",
-        "excludeFromServiceRegistry": "Members run, but clients do not get their addresses. Default: false.",
-        "endpoints": "Further members of the same etcd, `[host:port, ...]`; the first that answers is used.",
-        "hosts": (
-            "The hosts of an etcd whose members all use the first of `ports`, see below; for any other agent "
-            "the hosts on which it runs."
-        ),
-        "peerPort": "Port by which the members of etcd reach each other. Default: the port after that.",
+        "maxRunSeconds": "The cluster stops a run that takes longer, and counts it as failed. Default: no limit.",
+        "endpoints": "Further endpoints of the same etcd, `[host:port, ...]`. quaestor uses the first that answers.",
+        "peerPort": "The port at which the members of etcd reach each other. Default: the first of `ports`, plus 1.",
         "dataDirectory": (
-            "Data folder of an etcd that the cluster starts; a relative path starts at the folder of the "
-            "configuration. Default: `/var/lib/quaestor/CLUSTER/etcd-PORT`, see below."
+            "The data directory of an etcd that the cluster starts. Default: "
+            "`/var/lib/quaestor/CLUSTER/etcd-PORT` for root."
         ),
-        "leaseTtlSeconds": "Time after which the entries of a lost host disappear; 2 to 3600. Default: 10.",
-        "storeUser": "The user for the login at etcd. Default: `QUAESTOR_ETCD_USER`.",
+        "leaseTtlSeconds": "The time after which the entries of a lost host vanish, from 2 to 3600. Default: 10.",
+        "storeUser": "The etcd user. Default: `QUAESTOR_ETCD_USER`.",
         "storePasswordFile": (
-            "File with the password in its first line, which only its owner may access; a relative path "
-            "starts at the folder of the configuration. Default: `QUAESTOR_ETCD_PASSWORD`."
+            "A file with the password in its first line. Only its owner may have access. Default: "
+            "`QUAESTOR_ETCD_PASSWORD`."
         ),
     },
     "loadBalancerConfig": {
         "hostName": "The address on which the balancer listens. Default: localhost.",
         "port": "The address on which the balancer listens. Default: 5150.",
-        "certificate": "PEM files, with which clients connect by TLS. Unusable files are an error.",
-        "privateKeyFile": "PEM files, with which clients connect by TLS. Unusable files are an error.",
-        "enforceMutualTls": (
-            "Clients must present a certificate from an authority in `caCertificateFile`. Default: false."
-        ),
-        "caCertificateFile": (
-            "PEM file of the authorities that may sign the certificates of clients and services. Default: the"
-            " system's roots."
-        ),
+        "certificate": "PEM files for TLS from clients.",
+        "privateKeyFile": "PEM files for TLS from clients.",
+        "enforceMutualTls": "Clients must present a certificate from a CA in `caCertificateFile`. Default: false.",
+        "caCertificateFile": "The CA certificates for clients and services, as PEM. Default: the system's CAs.",
         "serviceResponseTimeoutSeconds": (
-            "The balancer leaves out a location that answers later; a busy one only if there are others. Default: 2."
+            "The balancer leaves out a location that takes longer to answer. It keeps a busy one if there is "
+            "no other. Default: 2."
         ),
-        "frontends": (
-            "Number of processes that share the port, for very many requests per second, or `auto`: one for "
-            "each processor; see the balancer. Default: 1."
-        ),
+        "frontends": "The number of processes that share the port, or `auto` for one per CPU. Default: 1.",
         "ranking": (
-            "How the balancer orders locations: `least_loaded`, `original`, an entry point's name or "
-            "`package.module:Class`; see ranking. Default: least_loaded."
+            "The order of locations: `least_loaded`, `original`, the name of an entry point, or "
+            "`package.module:Class`. Default: least_loaded."
         ),
         "recentlyUsedTimeoutSeconds": (
-            "A location that a client got within this time ranks after others with the same load; with "
-            "`original` after all others. Default: 5."
+            "A location that was handed out within this time ranks after others with the same load. With "
+            "`original`, it ranks after all others. Default: 5."
         ),
-        "loadReportMaxAgeSeconds": "The load of a location counts as unknown if its last report is older. Default: 60.",
+        "loadReportMaxAgeSeconds": "A location's load is unknown if its last report is older. Default: 60.",
         "metrics": "As in `clusterConfig`, for a balancer that runs alone.",
-        "xds": (
-            "The port for gRPC clients with `xds:///SERVICE`, `{port: 18000}`. Members get what such a client"
-            " needs in `GRPC_XDS_BOOTSTRAP_CONFIG`."
+        "xds": "The port for xDS clients: `{port: 18000}`.",
+        "dns": "The DNS server: `{port: 5353}`.",
+        "host": "In `dns`: the address or host name to listen on. Default: 127.0.0.1.",
+        "domain": "In `dns`: the domain of the services. Default: quaestor.",
+    },
+    "api": {
+        "port": "The port.",
+        "host": (
+            "The address or host name to listen on. Set a certificate before you open it to a network. "
+            "Default: 127.0.0.1."
         ),
-        "dns": (
-            "The address at which DNS names the healthy locations, `{port: 5353}`: a mapping with the next two keys."
+        "hostNames": "Further names by which clients reach it. It refuses requests with other names.",
+        "certificate": "PEM files for TLS.",
+        "privateKeyFile": "PEM files for TLS.",
+        "tokensFile": "A private file with the tokens of clients.",
+    },
+    "notify": {
+        "program": "A command that gets each message as JSON on its standard input. It runs as the cluster's user.",
+        "webhook": "An HTTP request for each message, with the keys `url`, `headers` and `body`.",
+        "mail": "A mail for each message, with the keys from `host` to `password`.",
+        "secretsFile": "A private file with a line `NAME SECRET` for each `{secret:NAME}` in `webhook` and `mail`.",
+        "incidents": (
+            "The kinds to report: `given_up`, `unhealthy`, `host_lost`, `etcd_away`, `deploy_failed`, "
+            "`certificate`, `job_failed`. Default: all."
         ),
-        "host": "Of `dns`: the address, or its name. Default: 127.0.0.1.",
-        "domain": "Of `dns`: the domain below which the services are. Default: quaestor.",
+        "agents": "Reports only the incidents of these agents and actors. Default: all incidents.",
+        "unhealthySeconds": (
+            "How long a member must be unhealthy, a host lost, or etcd down, before it is an incident. Default: 60."
+        ),
+        "url": "In `webhook`: the URL, which may be a secret.",
+        "headers": 'In `webhook`: further headers, such as `{Authorization: "Bearer {secret:token}"}`.',
+        "body": (
+            "In `webhook`: the document to send as JSON. It may contain placeholders such as `{Summary}`. "
+            "Default: the message."
+        ),
+        "host": "In `mail`: the SMTP server.",
+        "port": "In `mail`: its port. 465 uses TLS from the start, and any other port STARTTLS. Default: 587.",
+        "from": "In `mail`: the sender's address.",
+        "to": "In `mail`: the recipients.",
+        "user": "In `mail`: the credentials. Write the password as `{secret:NAME}`.",
+        "password": "In `mail`: the credentials. Write the password as `{secret:NAME}`.",
+    },
+    "actors": {
+        "class": (
+            "`package.module:Class`, a subclass of `quaestor_actors.actor.Actor`. quaestor finds it in its "
+            "own environment, in PYTHONPATH, or in the configuration's directory."
+        ),
+        "settings": "The keyword arguments of the class.",
+        "hosts": (
+            "The hosts that run the actor, one on each. It needs `hosts` in `clusterConfig`. Default: all "
+            "with the required capabilities."
+        ),
+        "requires": (
+            "The capabilities that a host needs, such as `[camera]`, besides those that the class requires. "
+            "It needs `hosts` in `clusterConfig`."
+        ),
+        "restart": (
+            "When the actor restarts: `permanent` always, `transient` except after `finish()`, `temporary` "
+            "never. Default: permanent."
+        ),
+        "intensity": (
+            "The cluster gives the actor up after more than this many restarts within the period. Default: no limit."
+        ),
+        "periodSeconds": (
+            "The cluster gives the actor up after more than this many restarts within the period. Default: 60."
+        ),
+        "essential": "The cluster stops on this host with exit code 1 if the actor is given up. Default: false.",
     },
 }
 """By section of the file, then by key."""
