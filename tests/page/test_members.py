@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, Page, expect
 from support.api_cluster import TOKENS
-from support.browser import SIZES, confirm, open_member, opened, press, row, set_hidden
+from support.browser import SIZES, confirm, load, open_member, opened, press, row, set_hidden
 from support.shop import Shop, program, running_shop, service, sleepers
 from support.waiting import wait_until
 
@@ -46,7 +46,7 @@ def test__link_of_the_command__signs_in_and_leaves_no_token_in_the_address(brows
         page.goto(shop.hosts[0].run("api", "--page").stdout.strip())
         expect(row(page, "Mailer/1")).to_be_visible()
         assert page.url == shop.url
-        page.reload()
+        load(page)
         expect(row(page, "Mailer/1")).to_be_visible()
         assert page.evaluate("localStorage.length") == 0
 
@@ -61,7 +61,7 @@ def test__form__refuses_a_wrong_token_and_remembers_a_right_one(browser: Browser
         press(page, "Sign in")
         expect(row(page, "Mailer/1")).to_be_visible()
         other = page.context.new_page()
-        other.goto(shop.url)
+        load(other, shop.url)
         expect(row(other, "Mailer/1")).to_be_visible()
         press(page, "Sign out")
         expect(page.get_by_label("Token")).to_be_focused()
@@ -114,7 +114,7 @@ def test__member_that_fails__comes_first_with_its_reason_and_is_started_again(pa
 
 def test__rows__keep_their_places_under_the_pointer(page: Page, shop: Shop) -> None:
     page.clock.install()
-    page.reload()
+    load(page)
     expect(row(page, "Crawler/1")).to_be_visible()
     before, crashing = names(page), row(page, "Webhooks/1")
     page.clock.pause_at(page.evaluate("Date.now()") / 1000 + 5)
@@ -267,7 +267,7 @@ def test__charts__have_the_time_before_the_page_and_answer_the_pointer(browser: 
 def test__address_of_a_member__opens_it_and_back_closes_it(page: Page, shop: Shop) -> None:
     page.locator(".cell[title^='Mailer/1']").click()
     assert page.url == f"{shop.url}#member=Mailer%2F1"
-    page.reload()
+    load(page)
     expect(page.get_by_role("log")).to_contain_text("started")
     page.go_back()
     expect(page.locator("#member")).to_be_hidden()
@@ -326,7 +326,7 @@ def test__theme__follows_the_system_until_the_user_chooses(page: Page) -> None:
     page.emulate_media(color_scheme="dark")
     expect(body).to_have_css("background-color", dark)
     press(page, "Light theme")
-    page.reload()
+    load(page)
     expect(page.get_by_role("button", name="Dark theme")).to_be_visible()
     expect(body).to_have_css("background-color", light)
 
@@ -334,7 +334,7 @@ def test__theme__follows_the_system_until_the_user_chooses(page: Page) -> None:
 def test__browser_with_another_clock_and_zone__shows_the_times_of_the_server(browser: Browser, shop: Shop) -> None:
     with opened(browser, shop.url, timezone_id="Pacific/Chatham") as page:
         page.clock.set_system_time("2001-01-01")
-        page.reload()
+        load(page)
         expect(row(page, "Reports/1").locator(".since")).to_have_text(re.compile(r"^([1-9]\d* s|\d+ min)$"))
         line = next(each for each in shop.hosts[0].output.splitlines() if re.search(r"Reports/1 +serving", each))
         expect(open_member(page, "Reports/1").locator("#events time").first).to_contain_text(line[:4])
@@ -344,7 +344,7 @@ def test__hidden_tab__holds_no_connection_and_its_title_stays_true(page: Page, s
     streams = set()
     page.on("request", lambda request: streams.add(request) if "follow" in request.url else None)
     page.on("requestfailed", lambda request: streams.difference_update([request]))
-    page.reload()
+    load(page)
     expect(open_member(page, "Mailer/1").get_by_role("log")).to_contain_text("started")
     assert len(streams) == 2
     shop.make_fail("Mailer/1", "no mail today")

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, expect
-from support.browser import confirm, open_member, opened, press, row
+from support.browser import confirm, load, open_member, opened, press, row
 from support.shop import Shop, program, running_shop
 
 pytestmark = pytest.mark.long
@@ -76,7 +76,7 @@ def test__host_is_lost__its_members_are_unknown_and_the_others_live(browser: Bro
         expect(page.locator("#members tbody tr").first).to_contain_text(re.compile("a2.*unknown.*was serving"))
         shop.kill("Mailer/1@a1")
         expect(row(page, "Mailer/1@a1")).to_contain_text("SIGKILL")
-        page.reload()
+        load(page)
         panel = open_member(page, "Mailer/1@a2")
         expect(panel.get_by_role("button", name="Restart", exact=True)).to_be_disabled()
         expect(panel.locator(".fault")).to_contain_text("host a2 sends no last hour")

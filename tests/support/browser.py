@@ -9,9 +9,9 @@ from contextlib import contextmanager
 from typing import Any
 
 import pytest
-from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
+from playwright.sync_api import Browser, Error, Locator, Page, expect, sync_playwright
 from support.api_cluster import TOKENS
-from support.waiting import PATIENCE_S
+from support.waiting import PATIENCE_S, wait_until
 
 SIZES: dict[str, dict[str, Any]] = {
     "desktop": {"viewport": {"width": 1440, "height": 900}},
@@ -30,6 +30,8 @@ MISFITS = """() => {
   ];
 }"""
 """A script that returns the parts of a page which do not fit their room."""
+
+_NETWORK_CHANGED = "net::ERR_NETWORK_CHANGED"
 
 expect.set_options(timeout=PATIENCE_S * 1000)
 
@@ -73,12 +75,39 @@ def opened(
         page.on("request", lambda request: None if request.url.startswith(url) else faults.append(request.url))
         # The tests themselves cause refused requests and broken connections.
         page.on("console", lambda line: None if "Failed to load resource" in line.text else faults.append(line.text))
-        page.goto(url if user is None else f"{url}#token={TOKENS[user].split()[1]}")
+        load(page, url if user is None else f"{url}#token={TOKENS[user].split()[1]}")
         try:
             expect(page.locator("#sign-in" if user is None else "#members table")).to_be_visible()
             yield page
         finally:
             assert faults == [], faults
+
+
+def load(page: Page, url: str | None = None) -> None:
+    """Open an address, or without one reload the page. Do it again if the network has changed meanwhile.
+
+    Tests of several hosts add addresses to this machine. Chromium then aborts its requests, even those on loopback, and
+    a page that lacks one of its modules never starts.
+    """
+    failures: list[str | None] = []
+    page.on("requestfailed", lambda request: failures.append(request.failure))
+
+    def is_loaded() -> bool:
+        failures.clear()
+        try:
+            if url is None:
+                page.reload()
+            else:
+                # The same address with a fragment would load nothing.
+                page.goto("about:blank")
+                page.goto(url)
+        except Error as error:
+            if _NETWORK_CHANGED not in error.message:
+                raise
+            return False
+        return _NETWORK_CHANGED not in failures
+
+    wait_until(is_loaded, PATIENCE_S, "the page to load while the network stays the same")
 
 
 def row(page: Page, member: str) -> Locator:
