@@ -38,14 +38,9 @@ def empty(tmp_path: Path) -> Iterator[Shell]:
         "PATH": os.pathsep.join(path),
         # Compiling every installed module takes a quarter of an installation; Python compiles those that it needs.
         "PIP_COMPILE": "false",
-        "QUAESTOR_RUNTIME_DIR": str(tmp_path / "run"),
-        "QUAESTOR_LOG_DIR": str(tmp_path / "log"),
     }
-    with shell(folder, environment) as opened:
-        try:
-            yield opened
-        finally:
-            opened.run("quaestor down --members")
+    with shell(folder, environment, state=tmp_path) as opened:
+        yield opened
 
 
 def test__first_service__works_as_the_page_says(empty: Shell, checkout: Path, tmp_path: Path) -> None:

@@ -26,29 +26,19 @@ agents:
 @pytest.fixture
 def reader(tmp_path: Path) -> Iterator[Shell]:
     """Yield a shell that has quaestor, in an empty directory."""
-    environment = os.environ | {
-        "PATH": f"{QUAESTOR.parent}{os.pathsep}{os.environ['PATH']}",
-        "QUAESTOR_RUNTIME_DIR": str(tmp_path / "run"),
-        "QUAESTOR_LOG_DIR": str(tmp_path / "log"),
-    }
-    with shell(tmp_path, environment) as opened:
-        try:
-            yield opened
-        finally:
-            opened.run("quaestor down --members")
-
-
-def status(reader: Shell) -> dict:
-    return json.loads(type_in(reader, "quaestor status -o json 2> /dev/null | cat"))
+    environment = os.environ | {"PATH": f"{QUAESTOR.parent}{os.pathsep}{os.environ['PATH']}"}
+    with shell(tmp_path, environment, state=tmp_path) as opened:
+        yield opened
 
 
 def pids(reader: Shell) -> dict[str, int]:
-    return {member["member"]: member["pid"] for member in status(reader)["members"]}
+    status = json.loads(type_in(reader, "quaestor status -o json 2> /dev/null | cat"))
+    return {member["member"]: member["pid"] for member in status["members"]}
 
 
 @pytest.mark.parametrize("tool", ["supervisord", "pm2", "systemd"])
 def test__moving__ends_with_a_running_cluster(reader: Shell, tmp_path: Path, tool: str) -> None:
-    follow(ROOT / "docs" / f"from-{tool}.md", reader, folder=tmp_path, given={"3600": "1000"})
+    follow(ROOT / "docs" / f"from-{tool}.md", reader, folder=tmp_path, given={})
     assert "queue/1" in pids(reader)
 
 

@@ -103,14 +103,15 @@ class Shell:
 
 
 @contextmanager
-def shell(folder: Path, environment: Mapping[str, str]) -> Iterator[Shell]:
-    """Run a shell in a folder until the block ends."""
+def shell(folder: Path, environment: Mapping[str, str], *, state: Path) -> Iterator[Shell]:
+    """Run a shell in a folder until the block ends, and then stop its cluster, whose files are below `state`."""
+    directories = {"QUAESTOR_RUNTIME_DIR": str(state / "run"), "QUAESTOR_LOG_DIR": str(state / "log")}
     terminal, its_side = pty.openpty()
     fcntl.ioctl(its_side, termios.TIOCSWINSZ, struct.pack("HHHH", LINES, COLUMNS, 0, 0))
     with subprocess.Popen(
         ["bash", "--norc"],
         cwd=folder,
-        env={**environment, "NO_COLOR": "1", "TERM": "xterm"},
+        env={**environment, **directories, "NO_COLOR": "1", "TERM": "xterm"},
         stdin=subprocess.PIPE,
         stdout=its_side,
         stderr=its_side,
@@ -122,9 +123,12 @@ def shell(folder: Path, environment: Mapping[str, str]) -> Iterator[Shell]:
         try:
             yield opened
         finally:
-            process.communicate(timeout=PATIENCE_S)
-            reader.join()
-            os.close(terminal)
+            try:
+                opened.run("quaestor down --members")
+            finally:
+                process.communicate(timeout=PATIENCE_S)
+                reader.join()
+                os.close(terminal)
 
 
 def follow(page: Path, in_shell: Shell, *, folder: Path, given: Mapping[str, str]) -> list[tuple[str, str]]:
@@ -163,6 +167,8 @@ def follow(page: Path, in_shell: Shell, *, folder: Path, given: Mapping[str, str
 
 def replaced(text: str, given: Mapping[str, str]) -> str:
     """Return a text of the page with what a reader writes in place of some parts."""
+    if not given:
+        return text
     # In one pass, because a number of this run may be another one's on the page.
     return re.sub("|".join(map(re.escape, given)), lambda found: given[found[0]], text)
 

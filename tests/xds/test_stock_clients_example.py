@@ -28,15 +28,13 @@ def test__readme__calls_one_service_from_python_node_and_http(tmp_path: Path) ->
     environment = {
         **os.environ,
         "PATH": os.pathsep.join((str(Path(sys.executable).parent), str(envoy().parent), os.environ["PATH"])),
-        "QUAESTOR_RUNTIME_DIR": str(tmp_path / "run"),
-        "QUAESTOR_LOG_DIR": str(tmp_path / "log"),
     }
     # Another Envoy may run on this machine.
     given = {**ports, "envoy -c": "envoy --use-dynamic-base-id -c"}
-    with shell(folder, environment) as opened:
+    with shell(folder, environment, state=tmp_path) as opened:
         try:
             outputs = dict(follow(EXAMPLE / "README.md", opened, folder=folder, given=given))
         finally:
-            opened.run("quaestor down --members; kill $(jobs -p)")
+            opened.run("kill $(jobs -p)")
     for command in ("python client.py", "node client.js"):
         assert len(set(re.findall(r"process (\d+)", outputs[command]))) == 3
