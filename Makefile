@@ -33,11 +33,12 @@ PROCESSES := $(shell expr 2 '*' $$(nproc))
 PYTEST := pytest -n $(PROCESSES) --dist loadfile --no-loadscope-reorder --max-worker-restart 0
 
 .PHONY: help run test clients test-long test-latest test-newest test-lowest versions check lint bench balance xds api page \
-  registry leaders hosts machines changes outages histories limits nightly mutants coverage soak screenshots protos release clean
+  registry leaders hosts machines changes outages histories limits nightly mutants stale-mutants coverage soak screenshots \
+  protos release clean
 .DEFAULT_GOAL := help
 
 help:  ## Show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 run: $(RUN_READY)  ## Run the sample cluster until Ctrl+C
 	@exec $(BIN)/quaestor cluster -c conf
@@ -130,6 +131,9 @@ soak: $(TEST_READY)  ## Hurt a cluster for an hour; memory and descriptors must 
 
 mutants: $(TEST_READY)  ## Plant faults into copies of the package, and see that tests notice (FAULTS= chooses; about 40 minutes)
 	PYTHONPATH=tests $(BIN)/python -P -m mutants.run '$(FAULTS)'
+
+stale-mutants: $(TEST_READY)  ## List the patches of `make mutants` that no longer fit the code; runs no test
+	PYTHONPATH=tests $(BIN)/python -P -m mutants.run --stale '$(FAULTS)'
 
 screenshots: $(TEST_READY) $(NODE_READY)  ## Take the pictures of the documentation anew; those of the page need Chromium
 	$(BIN)/python docs/screenshots/take.py

@@ -2,8 +2,10 @@
 
     make mutants                         all of them
     make mutants FAULTS='fence|lease'    those whose name matches
+    make stale-mutants                   only list the patches that no longer fit the code
 
-A fault that no test notices is a hole in the tests: the exit code is 1 then.
+A fault that no test notices is a hole in the tests. A stale patch is named, and the run goes on. The exit code is 1 in
+both cases.
 
 The test that noticed a fault is remembered, and tried first the next time. Only when it does not notice any more, all
 tests of the fault are run.
@@ -19,13 +21,14 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from importlib.util import cache_from_source
 from pathlib import Path
 
 from mutants.faults import FAULTS
-from mutants.planting import ROOT, Fault
+from mutants.planting import ROOT, Fault, StalePatchError
 
 JOBS = 2
 """Faults that are tried at the same time."""
@@ -52,21 +55,38 @@ def main() -> int:
     """Plant what is asked for, print the table, and return the exit code."""
     arguments = _parser().parse_args()
     chosen = [fault for fault in FAULTS if re.search(arguments.faults, fault.name)]
-    width = max((len(fault.name) for fault in chosen), default=0)
+    if repeated := [name for name, count in Counter(fault.name for fault in chosen).items() if count > 1]:
+        sys.exit(f"error: several faults are named {repeated[0]!r}; give each its own name")
+    if not chosen:
+        sys.exit(f"error: the name of no fault matches {arguments.faults!r}")
+    patches = {}
+    for fault in chosen:
+        try:
+            patches[fault] = fault.patch()
+        except StalePatchError as error:
+            print(f"STALE  {fault.name}: {error}", flush=True)
+    is_caught = arguments.stale or _plant_all(patches)
+    print(f"{len(chosen) - len(patches)} of {len(chosen)} patches are stale")
+    return 0 if is_caught and len(patches) == len(chosen) else 1
+
+
+def _plant_all(patches: dict[Fault, str]) -> bool:
+    """Print the table, and return whether all faults are caught."""
+    width = max((len(fault.name) for fault in patches), default=0)
     began = time.monotonic()
     outcomes = []
     with ThreadPoolExecutor(max_workers=JOBS) as jobs:
-        for outcome in jobs.map(plant, chosen):
+        for outcome in jobs.map(plant, patches, patches.values()):
             outcomes.append(outcome)
             caught_by = outcome.caught_by or "NOT CAUGHT"
             print(f"{outcome.fault.name:<{width}}  {outcome.seconds:5.1f} s  {caught_by}", flush=True)
     caught = sum(outcome.caught_by is not None for outcome in outcomes)
     minutes, seconds = divmod(round(time.monotonic() - began), 60)
     print(f"{caught} of {len(outcomes)} faults are caught ({minutes} min {seconds} s)")
-    return 0 if outcomes and caught == len(outcomes) else 1
+    return caught == len(outcomes)
 
 
-def plant(fault: Fault) -> Outcome:
+def plant(fault: Fault, patched: str) -> Outcome:
     """Run the fault's tests against a copy of the package that has the fault."""
     began = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="quaestor-mutant-") as directory:
@@ -75,7 +95,7 @@ def plant(fault: Fault) -> Outcome:
         path = copy / fault.file
         # All other modules are compiled already.
         Path(cache_from_source(str(path))).unlink(missing_ok=True)
-        path.write_text(fault.planted_in(path.read_text()))
+        path.write_text(patched)
         memory = MEMORY / re.sub(r"\W+", "-", fault.name)
         is_remembered = (memory / "v" / "cache" / "lastfailed").exists()
         caught_by = _first_failure(fault, Path(directory), memory, "--last-failed")
@@ -111,6 +131,7 @@ def _first_failure(fault: Fault, directory: Path, memory: Path, choice: str) -> 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(description="Plant faults and see whether tests notice.")
     parser.add_argument("faults", nargs="?", default="", help="a regular expression for the names of faults")
+    parser.add_argument("--stale", action="store_true", help="only list the patches that no longer fit")
     return parser
 
 

@@ -54,11 +54,11 @@ def test__first_service__works_as_the_page_says(empty: Shell, checkout: Path, tm
 
 @pytest.mark.parametrize("source", ["git+URL", "install CHECKOUT", "wheel"])
 def test__readme__installs_runs_and_tests_from_each_source(empty: Shell, checkout: Path, source: str) -> None:
-    install, run, test = (block[2].splitlines() for block in list(BLOCK.finditer(README.read_text()))[:3])
+    install, (*run, test) = (block[2].splitlines() for block in list(BLOCK.finditer(README.read_text()))[1:3])
     (way,) = (line for line in install[1:] if source in line)
     # A whole minute of faults proves no more about the installation.
-    chaos = test[0].replace("--minutes 1 ", "--minutes 0.1 ")
-    assert chaos != test[0]
+    chaos = test.replace("--minutes 1 ", "--minutes 0.1 ")
+    assert chaos != test
     given = {"URL": f"file://{checkout}", "CHECKOUT": str(checkout)}
     for line in (install[0], way):
         type_in(empty, replaced(line, given))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import tomllib
 from collections.abc import Iterator
 
 import click
@@ -98,6 +99,11 @@ def test__configuration__fits_the_schema(validator: jsonschema.Draft202012Valida
     assert [error.message for error in validator.iter_errors(whole)] == []
 
 
-def test__readme__installs_runs_and_tests_on_its_first_screen() -> None:
+def test__readme__runs_tests_and_installs_on_its_first_screen() -> None:
     screen = "\n".join(PAGES["README.md"].splitlines()[:30])
-    assert [each for each in ("pip install", "quaestor cluster", "make test") if each not in screen] == []
+    assert re.findall(r"(?m)^(make \w+|pip install)", screen)[:3] == ["make run", "make test", "pip install"]
+
+
+def test__readme__lists_every_extra() -> None:
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    assert set(re.findall(r"(?m)^\| `(\w+)` \|", PAGES["README.md"])) == set(extras)

@@ -32,6 +32,9 @@ def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     checkout = make_checkout(tmp_path_factory.mktemp("release"))
     for junk in ("docs/untracked.md", "examples/peers/playground.cookie"):
         (checkout / junk).touch()
+    # Whoever makes a release does this first.
+    changelog = checkout / "CHANGELOG.md"
+    changelog.write_text(changelog.read_text().replace("## Unreleased\n", f"## {VERSION} - 2000-01-01\n"))
     command = [sys.executable, checkout / ".ci" / "release.py", "--url", URL]
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=280)
     assert done.returncode == 0, done.stderr
