@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Self
 
+from quaestor_actors import system_calls
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.adapters.members import processes
@@ -211,7 +212,7 @@ class ChaosCluster:
         if watched is None:
             return False
         try:
-            signal.pidfd_send_signal(watched.pidfd, number)
+            system_calls.pidfd_send_signal(watched.pidfd, number)
         except ProcessLookupError:
             return False
         finally:

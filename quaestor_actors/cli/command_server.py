@@ -22,6 +22,7 @@ from typing import NoReturn, TextIO
 
 import setproctitle
 
+from quaestor_actors import system_calls
 from quaestor_actors.cli import handover, verbs
 from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.loaded_code import LoadedCode
@@ -73,7 +74,7 @@ def serve(listening: socket.socket, first: socket.socket, code: LoadedCode, *, c
     """
     # This must come before the environment is changed: the title is written into the same memory.
     setproctitle.setproctitle(f"quaestor: {cluster}: commands")
-    launcher = os.pidfd_open(os.getppid())
+    launcher = system_calls.pidfd_open(os.getppid())
     _leave_launcher(kept={listening.fileno(), first.fileno(), launcher})
     _Server(listening, launcher, code).run(first)
 
@@ -153,7 +154,7 @@ class _Server:
         pid = os.fork()
         if pid == 0:
             _answer(client, self._code)
-        running = _Running(pid=pid, pidfd=os.pidfd_open(pid), client=client)
+        running = _Running(pid=pid, pidfd=system_calls.pidfd_open(pid), client=client)
         self._running.append(running)
         self._poll.register(running.pidfd, select.POLLIN)
         # Nothing is read here. The end of the client is reported without being asked for.

@@ -14,6 +14,8 @@ import os
 import sys
 import time
 
+from quaestor_actors import system_calls
+
 VERBS = frozenset(
     {
         *("api", "drain", "events", "explain", "history", "hosts", "logs", "restart", "scale", "start", "status"),
@@ -79,7 +81,7 @@ def hand_over(arguments: list[str]) -> int | None:
         import signal
 
         answer, _, pid = connection.recv(64).partition(b" ")
-        _tie_signals(os.pidfd_open(int(pid if answer == READY else b"")))
+        _tie_signals(system_calls.pidfd_open(int(pid if answer == READY else b"")))
     except (OSError, ValueError):
         connection.close()
         return None
@@ -111,7 +113,7 @@ def _tie_signals(command: int) -> None:
 
     def pass_on(number: int, _frame: object) -> None:
         try:
-            signal.pidfd_send_signal(command, number)
+            system_calls.pidfd_send_signal(command, number)
         except ProcessLookupError:
             # It has ended, and its exit code is on the way.
             return

@@ -14,6 +14,7 @@ import signal
 import time
 from pathlib import Path
 
+from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine.disk_faults import fault_of
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
 from quaestor_actors.core.location import UNIX_SCHEME
@@ -96,7 +97,7 @@ class OwnEtcd:
         return ""
 
     def _watch(self, pid: int) -> None:
-        pidfd = os.pidfd_open(pid)
+        pidfd = system_calls.pidfd_open(pid)
         asyncio.get_running_loop().add_reader(pidfd, self._ended, pidfd, pid)
 
     def _ended(self, pidfd: int, pid: int) -> None:

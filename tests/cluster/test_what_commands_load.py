@@ -55,6 +55,7 @@ def test__status_that_the_launcher_runs__loads_next_to_nothing_itself(running: C
         "quaestor_actors.cli",
         "quaestor_actors.cli.handover",
         "quaestor_actors.cli.main",
+        "quaestor_actors.system_calls",
     }
     assert {"click", "json", "socket"} & loaded == set()
 
@@ -68,4 +69,5 @@ def test__help__loads_no_verb(cluster: Cluster) -> None:
         "quaestor_actors.cli.main",
         "quaestor_actors.cli.verbs",
         "quaestor_actors.errors",
+        "quaestor_actors.system_calls",
     }

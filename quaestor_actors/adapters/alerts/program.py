@@ -7,6 +7,7 @@ import os
 import subprocess
 from collections.abc import Sequence
 
+from quaestor_actors import system_calls
 from quaestor_actors.adapters.alerts.outcome import NotSentError
 from quaestor_actors.adapters.members.launching import without_secrets
 from quaestor_actors.core.alerts.message import Message, to_document
@@ -22,7 +23,7 @@ def run(command: Sequence[str], message: Message) -> None:
     """
     variables = {f"QUAESTOR_ALERT_{name.upper()}": getattr(message, name) for name in _IN_ENVIRONMENT}
     # A process that the program leaves behind would keep a pipe open.
-    with os.fdopen(os.memfd_create("errors"), "w+b") as errors:
+    with os.fdopen(system_calls.memfd_create("errors"), "w+b") as errors:
         try:
             ended = subprocess.run(
                 command,

@@ -15,6 +15,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import NoReturn, TextIO
 
+from quaestor_actors import system_calls
 from quaestor_actors.adapters.alerts.mail import send
 from quaestor_actors.adapters.alerts.outcome import NotSentError, Outcome
 from quaestor_actors.adapters.alerts.program import run
@@ -39,11 +40,11 @@ class Sending:
             OSError: it cannot be started.
         """
         # A pipe can be full or broken, and a full disk is a reason for a message.
-        self._answer = os.fdopen(os.memfd_create("answer"), "w+")
+        self._answer = os.fdopen(system_calls.memfd_create("answer"), "w+")
         self._pid = os.fork()
         if self._pid == 0:
             _run(receiver, message, self._answer)
-        self.pidfd = os.pidfd_open(self._pid)
+        self.pidfd = system_calls.pidfd_open(self._pid)
 
     def end(self) -> Outcome:
         """Return what became of it. If it still runs, it is killed, with all that it has started."""

@@ -18,6 +18,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, assert_never
 
+from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine.file_watch import Signature, signature_of
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
@@ -316,7 +317,7 @@ def _client_context(files: _Files, _signature: tuple[Signature, ...]) -> ssl.SSL
 
 def _present(identity: bytes, context: ssl.SSLContext) -> None:
     """Add a certificate to a context. The context reads only files, so this uses a file in memory."""
-    descriptor = os.memfd_create("identity")
+    descriptor = system_calls.memfd_create("identity")
     try:
         with open(descriptor, "wb", closefd=False) as stream:
             stream.write(identity)

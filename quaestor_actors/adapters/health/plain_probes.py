@@ -28,6 +28,7 @@ from functools import partial
 from typing import Generic, TypeVar
 from urllib.parse import quote
 
+from quaestor_actors import system_calls
 from quaestor_actors.adapters.connections.awake_timeout import AwakeTimeout
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.process_relay import ProcessRelay
@@ -473,7 +474,7 @@ class _RunningCommand:
         assert process.stdout is not None  # noqa: S101 - tells the type checker of stdout=PIPE
         self._stdout = process.stdout.fileno()
         try:
-            self._pidfd = os.pidfd_open(process.pid)
+            self._pidfd = system_calls.pidfd_open(process.pid)
         except OSError:
             with process:
                 process.kill()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from dataclasses import dataclass
 
+from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
 from quaestor_actors.core.process_id import ProcessId
 
@@ -20,7 +21,7 @@ class WatchedProcess:
 def watch(process: ProcessId) -> WatchedProcess | None:
     """Open a descriptor on a live process; None if it has ended or its pid now belongs to another."""
     try:
-        pidfd = os.pidfd_open(process.pid)
+        pidfd = system_calls.pidfd_open(process.pid)
     except ProcessLookupError:
         return None
     # The open descriptor pins the pid, so the comparison must come after it.

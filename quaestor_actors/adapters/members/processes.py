@@ -16,6 +16,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine import proc_stat, watched_process
 from quaestor_actors.adapters.machine.open_sockets import open_sockets
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
@@ -89,7 +90,7 @@ def watch_pid(pid: int) -> WatchedProcess | None:
 
 def watch_child(pid: int) -> WatchedProcess:
     """Open a descriptor on a child of this process that was not reaped yet, dead or alive."""
-    pidfd = os.pidfd_open(pid)
+    pidfd = system_calls.pidfd_open(pid)
     # An unreaped child has its entry in /proc also after its end.
     _, ticks = proc_stat.stat(pid)
     return WatchedProcess(process=ProcessId(pid=pid, start_ticks=ticks), pidfd=pidfd)
@@ -104,7 +105,7 @@ def wait(watched: WatchedProcess, *, timeout_s: float) -> bool:
 def kill(watched: WatchedProcess, number: signal.Signals = signal.SIGKILL) -> None:
     """Send a signal to the process itself, and not to its group; nothing happens if it has ended already."""
     with contextlib.suppress(ProcessLookupError):
-        signal.pidfd_send_signal(watched.pidfd, number)
+        system_calls.pidfd_send_signal(watched.pidfd, number)
 
 
 def signal_group(watched: WatchedProcess, number: signal.Signals) -> None:
@@ -116,7 +117,7 @@ def signal_group(watched: WatchedProcess, number: signal.Signals) -> None:
         try:
             os.killpg(watched.process.pid, number)
         except PermissionError:
-            signal.pidfd_send_signal(watched.pidfd, number)
+            system_calls.pidfd_send_signal(watched.pidfd, number)
     except ProcessLookupError:
         # The process has just ended and its group is empty; its pidfd reports that next.
         return
@@ -126,7 +127,7 @@ def reap(watched: WatchedProcess) -> Ending:
     """End the rest of an ended member's process group, close its descriptor, and return how it ended."""
     try:
         # While the leader is an unreaped zombie, its pid and with it the group's id cannot belong to another process.
-        os.waitid(os.P_PIDFD, watched.pidfd, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        system_calls.require_child(watched.pidfd)
         signal_group(watched, signal.SIGKILL)
         pid, status, usage = os.wait4(watched.process.pid, os.WNOHANG)
     except ChildProcessError:

@@ -15,6 +15,7 @@ import stat
 from dataclasses import dataclass
 from pathlib import Path
 
+from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
 from quaestor_actors.adapters.output import rotation
 from quaestor_actors.adapters.output.rotation import LogRotationError
@@ -51,7 +52,7 @@ def open_output(path: Path) -> int:
     except OSError as error:
         if error.errno not in _TEMPORARY:
             raise
-    held = os.memfd_create(path.name)
+    held = system_calls.memfd_create(path.name)
     fcntl.fcntl(held, fcntl.F_SETFL, os.O_APPEND)
     return held
 

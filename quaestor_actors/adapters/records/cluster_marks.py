@@ -13,12 +13,11 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from enum import StrEnum
 from pathlib import Path
 
+from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
 from quaestor_actors.core.process_id import ProcessId
 
 _LOCKS = Path("/proc/locks")
-_MFD_NOEXEC_SEAL = 0x0008
-"""A flag of memfd_create(2) that Python does not define."""
 _LOST_LOCK = "/launcher.lock (deleted)"
 """The link to the lock file of a launcher whose folder was removed. Launchers of version 0.1.0 set no mark."""
 
@@ -54,11 +53,10 @@ class ProcessMark:
 
 def _memory_file(name: str) -> int | None:
     """Return a new file in memory; None where that is impossible, as in some sandboxes."""
-    for flags in (os.MFD_CLOEXEC | _MFD_NOEXEC_SEAL, os.MFD_CLOEXEC):
-        # Kernels before 6.3 do not know the seal; later ones may insist on it (vm.memfd_noexec).
-        with contextlib.suppress(OSError):
-            return os.memfd_create(name, flags)
-    return None
+    try:
+        return system_calls.memfd_create(name)
+    except OSError:
+        return None
 
 
 def marked(role: Role) -> dict[Path, ProcessId]:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import click
 
+from quaestor_actors import system_calls
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock
 from quaestor_actors.cli.exit_codes import ExitCode
@@ -126,7 +127,7 @@ def _report(pipe: int, status: str) -> None:
 
 
 def _await_start(spec: ClusterSpec, pid: int, *, news: int, log: Path, begins_at: int) -> int:
-    ended = os.pidfd_open(pid)
+    ended = system_calls.pidfd_open(pid)
     patience_s = readiness.ready_within_s(spec) + MARGIN_S
     try:
         ready, _, _ = select.select([news, ended], [], [], patience_s)

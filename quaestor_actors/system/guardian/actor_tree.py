@@ -8,6 +8,7 @@ from pathlib import Path
 
 from thespian.actors import ActorSystem
 
+from quaestor_actors import system_calls
 from quaestor_actors.actors.root.root import RootSupervisor
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
@@ -137,7 +138,7 @@ def start_tree(record: AdminRecord, port: int, *, peers: tuple[str, ...], host: 
 def kill_and_wait(watched: WatchedProcess) -> None:
     """Kill a process that had its chance to end by itself, and wait until it has ended."""
     with contextlib.suppress(ProcessLookupError):
-        signal.pidfd_send_signal(watched.pidfd, signal.SIGKILL)
+        system_calls.pidfd_send_signal(watched.pidfd, signal.SIGKILL)
     processes.wait(watched, timeout_s=EXIT_DEADLINE_S)
     processes.forget(watched)
 

@@ -14,6 +14,8 @@ import struct
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from quaestor_actors import system_calls
+
 WAITING = 64
 """So many commands may wait for the process; others run by themselves."""
 _CREDENTIALS = struct.Struct("3i")
@@ -82,7 +84,7 @@ class CommandDoor:
                 connection, _ = self._listening.accept()
                 with connection:
                     if is_own(connection):
-                        self._pidfd = os.pidfd_open(self._fork(self._listening, connection))
+                        self._pidfd = system_calls.pidfd_open(self._fork(self._listening, connection))
 
     def _fork(self, listening: socket.socket, connection: socket.socket) -> int:
         pid = os.fork()

@@ -1,0 +1,94 @@
+"""The system calls of Linux that some builds of Python leave out.
+
+A Python has only the calls that the headers knew where it was built. Those of conda-forge and uv are built against old
+headers, so that they run everywhere. For them, these functions call the C library.
+
+`cli.handover` imports this module, so it loads ctypes only where that is needed.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+
+_P_PIDFD = 3
+_MFD_CLOEXEC, _MFD_NOEXEC_SEAL = 0x1, 0x8
+_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
+"""The numbers of the calls on all processors but Alpha and MIPS, for which no such Python is built."""
+_MEMFD_CREATE = {"x86_64": 319, "aarch64": 279, "ppc64le": 360}
+"""The number of the call by processor. glibc has a function for it only from 2.27 on."""
+
+
+def pidfd_open(pid: int) -> int:
+    """Return a descriptor that becomes readable when a process ends.
+
+    Raises:
+        ProcessLookupError: no process has this pid. A thread may have it as its id.
+    """
+    try:
+        return os.pidfd_open(pid) if hasattr(os, "pidfd_open") else _call("syscall", _PIDFD_OPEN, pid, 0)
+    except OSError as error:
+        # Which of these a thread's id gives depends on the kernel's version.
+        if error.errno in {errno.EINVAL, errno.ENOENT}:
+            raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH)) from error
+        raise
+
+
+def pidfd_send_signal(pidfd: int, number: int) -> None:
+    """Send a signal to the process of a pidfd.
+
+    Raises:
+        ProcessLookupError: the process has ended, and was reaped.
+    """
+    import signal  # noqa: PLC0415 - `cli.handover` imports it while it waits for the launcher
+
+    if hasattr(signal, "pidfd_send_signal"):
+        signal.pidfd_send_signal(pidfd, number)
+    else:
+        _call("syscall", _PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
+
+
+def require_child(pidfd: int) -> None:
+    """Check that the process of a pidfd is a child of this one, without waiting for it or reaping it; see waitid(2).
+
+    Raises:
+        ChildProcessError: it is not, or it was reaped.
+    """
+    os.waitid(_P_PIDFD, pidfd, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+
+
+def memfd_create(name: str) -> int:
+    """Return the descriptor of a new file in memory, which programs do not inherit."""
+    try:
+        return _create_memfd(name, _MFD_CLOEXEC | _MFD_NOEXEC_SEAL)
+    except OSError as error:
+        # Kernels before 6.3 do not know the seal; later ones may insist on it (vm.memfd_noexec).
+        if error.errno != errno.EINVAL:
+            raise
+    return _create_memfd(name, _MFD_CLOEXEC)
+
+
+def _create_memfd(name: str, flags: int) -> int:
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create(name, flags)
+    try:
+        return _call("memfd_create", os.fsencode(name), flags)
+    except AttributeError:
+        # The kernel answers -1 with ENOSYS.
+        return _call("syscall", _MEMFD_CREATE.get(os.uname().machine, -1), os.fsencode(name), flags)
+
+
+def _call(function: str, *arguments: int | bytes) -> int:
+    """Call a function of the C library that returns -1 and sets errno when it fails.
+
+    Raises:
+        AttributeError: the library has no such function.
+    """
+    import ctypes  # noqa: PLC0415 - takes milliseconds
+
+    # syscall(2) reads each argument as a long.
+    values = (each if isinstance(each, bytes) else ctypes.c_long(each) for each in arguments)
+    result: int = getattr(ctypes.CDLL(None, use_errno=True), function)(*values)
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
