@@ -34,7 +34,7 @@ from quaestor_actors.core.alerts.incidents import Seen, State, Tell, Trouble
 from quaestor_actors.core.alerts.message import OUTPUT_CHARACTERS, OUTPUT_LINES, WHOLE_CLUSTER, worded
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.operator.diagnosis import of_certificate
-from quaestor_actors.core.operator.secrets import without_values
+from quaestor_actors.core.operator.masking import prepare_masker
 from quaestor_actors.core.spec import IncidentKind, ReceiverSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.files.certificate_times import validity_of
@@ -258,9 +258,9 @@ class Notifier(ProcessActor):
         if not member:
             return ()
         path = log_path(self._start.log_directory, member)
-        words = last_words(path, since=0, count=OUTPUT_LINES, max_chars=OUTPUT_CHARACTERS, separator="\n")
-        secrets = kept_secrets.values_in(self._start.directory)
-        return tuple(without_values(line, secrets) for line in words.splitlines())
+        mask = prepare_masker(kept_secrets.values_in(self._start.directory)).mask
+        words = last_words(path, since=0, count=OUTPUT_LINES, max_chars=OUTPUT_CHARACTERS, separator="\n", mask=mask)
+        return tuple(words.splitlines())
 
     def _save(self) -> None:
         remembered = alert_file.Remembered(

@@ -8,9 +8,17 @@ from pathlib import Path
 import pytest
 from support.appending_process import AppendingProcess
 
-from quaestor_actors.adapters.output.member_output import OutputFollower, last_lines, last_output, last_words, log_paths
+from quaestor_actors.adapters.output.member_output import (
+    OutputFollower,
+    last_error,
+    last_lines,
+    last_output,
+    last_words,
+    log_paths,
+)
 from quaestor_actors.adapters.output.rotation import rotate
 from quaestor_actors.cli.drawing.text import shown_in_terminal
+from quaestor_actors.core.operator.masking import Masker
 
 
 @pytest.fixture
@@ -216,10 +224,21 @@ def test__last_words__of_a_huge_file__have_no_partial_line(path: Path) -> None:
     path.write_text("x" * 100_000 + "\nlast\n")
     assert last_words(path, since=0) == "last"
     path.write_text("x" * 100_000)
-    assert last_words(path, since=0) == "x" * 199 + "…"
+    assert last_words(path, since=0) == "…" + "x" * 198 + "…"
 
 
 def test__last_words__of_a_missing_file__are_empty(path: Path) -> None:
     assert last_words(path, since=0) == ""
     path.mkdir()
     assert last_words(path, since=5) == ""
+
+
+@pytest.mark.parametrize(
+    "before", ["x" * 190, " " * 1585, " " * 1985], ids=["shown", "read for words", "read for errors"]
+)
+def test__secret_where_a_line_is_cut__leaves_no_beginning(tmp_path, before):
+    path = tmp_path / "a.log"
+    path.write_text(f"error: {before}tulip-garden-42 is wrong\n")
+    mask = Masker(["tulip-garden-42"]).mask
+    shown = last_words(path, since=0, mask=mask), last_error(path, since=0, mask=mask)
+    assert all(line.startswith("error:") and "tu" not in line for line in shown), shown

@@ -14,7 +14,6 @@ from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluste
 from quaestor_actors.config.difference import difference
 from quaestor_actors.core.agent.launch import fingerprints
 from quaestor_actors.core.operator.plan import diff
-from quaestor_actors.core.operator.secrets import without_values
 from quaestor_actors.core.spec import JobSpec, MissedRuns
 from quaestor_actors.errors import ConfigError
 
@@ -265,14 +264,6 @@ def test__changed_secret__replaces_members_and_shows_only_its_name(tmp_path):
     assert [str(action) for action in plan.actions] == ["replace  web/1: envFile: A changed, B removed, C added"]
     assert VALUE not in repr((plan, before, after))
     assert load_cluster(tmp_path, environ={}, former=before.configuration).spec == before.spec
-
-
-@pytest.mark.parametrize(
-    ("line", "shown"),
-    [(f"bad {VALUE}, 1 try", "bad ***, 1 try"), ("bad correct-h…", "bad ***"), ("a line-of-key", "a ***")],
-)
-def test__output_of_a_member__loses_the_values_that_are_long_enough(line, shown):
-    assert without_values(line, [VALUE, "1", "-----BEGIN\nline-of-key"]) == shown
 
 
 # Jobs

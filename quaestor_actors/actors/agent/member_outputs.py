@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+from collections.abc import Callable
 from functools import partial
 from math import floor
 from pathlib import Path
@@ -73,20 +74,20 @@ class LastOutput:
         """Close the file."""
         self._file.close()
 
-    def line(self) -> str:
-        """Return the last line that the member wrote before its end."""
+    def line(self, mask: Callable[[str], str]) -> str:
+        """Return the last line that the member wrote before its end; `mask` removes its secrets."""
         if self._is_silent and not self._is_taken_over:
             return ""
         # If it wrote nothing since it was taken over, the last line before is also from this process.
         since = 0 if self._is_silent else self._since
-        return last_words(self._path, since=since, until=self._until, count=1)
+        return last_words(self._path, since=since, until=self._until, count=1, mask=mask)
 
-    def error(self, ending: Ending, *, now: float) -> str:
+    def error(self, ending: Ending, mask: Callable[[str], str], *, now: float) -> str:
         """Return the line that names the error with which the member has ended by itself."""
         is_old = self._written_at < now - ENDS_WITHIN_S
         if ending.reason.startswith(_FROM_OUTSIDE) or self._is_silent or is_old:
             return ""
-        return last_error(self._path, since=self._since, until=self._until, is_shared=self._is_shared)
+        return last_error(self._path, since=self._since, until=self._until, is_shared=self._is_shared, mask=mask)
 
     def explained(self, ending: Ending) -> str:
         """Return why the member has ended, with the fault of its disk if it ended by itself and could not write."""

@@ -292,8 +292,8 @@ class MemberProcesses:
             reason = output.explained(ending)
             if fact.normal and self.spec.job is None:
                 return replace(fact, reason=reason)
-            error = "" if fact.normal else output.error(ending, now=self._outside.wall_clock())
-            return replace(fact, reason=reason, error=self._masked(error), output=self._masked(output.line()))
+            error = "" if fact.normal else output.error(ending, self._masked, now=self._outside.wall_clock())
+            return replace(fact, reason=reason, error=error, output=output.line(self._masked))
         finally:
             output.close()
 

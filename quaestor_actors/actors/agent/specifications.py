@@ -17,7 +17,8 @@ from quaestor_actors.core.agent.launch import fingerprints
 from quaestor_actors.core.agent.state import Group, MembersReconfigured
 from quaestor_actors.core.hosts.floating import reconfigured
 from quaestor_actors.core.member.state import Member, own_name
-from quaestor_actors.core.operator.secrets import without_values
+from quaestor_actors.core.operator.masking import without_values
+from quaestor_actors.core.operator.secret_values import select_secrets
 from quaestor_actors.core.spec import AgentSpec
 
 
@@ -27,15 +28,15 @@ class Specifications:
     def __init__(self, plan: AgentPlan) -> None:
         """Take the first plan."""
         self._earlier: earlier_specs.EarlierSpecs = {}
-        self._secrets: set[str] = set()
-        """The values from `envFile` of all plans so far: a process may have any of them."""
+        self._secrets: frozenset[str] = frozenset()
+        """The secrets from `envFile` of all plans so far: a process may have any of them."""
         self.take(plan)
 
     def take(self, plan: AgentPlan) -> None:
         """Follow a plan from now on; its programs are looked up on this machine."""
         former = None if plan.former is None else start_needs.located(plan.former)
         self.plan = replace(plan, spec=start_needs.located(plan.spec), former=former)
-        self._secrets.update(value for spec in (plan.spec, former) if spec is not None for _, value in spec.secrets)
+        self._secrets |= select_secrets((*plan.spec.secrets, *(() if former is None else former.secrets)))
         self._fingerprints = fingerprints(self.plan.spec)
         self._probe_plan = self._former_probe_plan = probe_plan_of(self.plan)
         if former is not None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import islice
@@ -66,6 +66,7 @@ def last_words(
     count: int = 3,
     max_chars: int = 200,
     separator: str = _SEPARATOR,
+    mask: Callable[[str], str] = str,
 ) -> str:
     """Return the last lines that were written to a file since it had a certain size, as one printable line.
 
@@ -79,18 +80,26 @@ def last_words(
         count: the maximum number of lines.
         max_chars: the maximum length of the result.
         separator: between the lines.
+        mask: returns a line without secrets. It gets the line before that is cut to `max_chars`.
 
     Returns:
         The lines, oldest first; empty if there are none or the file cannot be read.
     """
     pieces = _end_of(path, since, until, _TAIL_BYTES)
     # Hundreds of members may end together, so this handles only the lines that will be shown.
-    shown = (line for piece in reversed(pieces) if piece and (line := _printable(piece[: max_chars * _RAW_FACTOR])))
+    cleaned = (_printable(mask(_cut(piece, max_chars * _RAW_FACTOR))) for piece in reversed(pieces) if piece)
+    shown = (mask(line) for line in cleaned if line.strip(_CUT))
     return _joined(list(islice(shown, count)), max_chars, separator)
 
 
 def last_error(
-    path: Path, *, since: int, until: int | None = None, max_chars: int = 200, is_shared: bool = False
+    path: Path,
+    *,
+    since: int,
+    until: int | None = None,
+    max_chars: int = 200,
+    is_shared: bool = False,
+    mask: Callable[[str], str] = str,
 ) -> str:
     """Return the line that names the error with which the writer of a file has ended; empty if no line does.
 
@@ -100,13 +109,16 @@ def last_error(
         until: its size when the writer ended, likewise.
         max_chars: the maximum length of the result.
         is_shared: whether another process writes to the same file. Its lines may follow the error.
+        mask: as for `last_words`.
     """
-    lines = [_TERMINAL_SEQUENCE.sub("", line[:_LONGEST_ERROR]) for line in _end_of(path, since, until, _STACK_BYTES)]
+    lines = [
+        _TERMINAL_SEQUENCE.sub("", _cut(line, _LONGEST_ERROR)) for line in _end_of(path, since, until, _STACK_BYTES)
+    ]
     error = error_in(lines)
     for foreign in range(1, min(len(lines), _LINES_OF_OTHERS + 1) if is_shared and not error else 0):
         if error := error_in(lines[:-foreign]):
             break
-    return _joined([_printable(error)], max_chars)
+    return _joined([mask(_printable(mask(error)))], max_chars)
 
 
 def _end_of(path: Path, since: int, until: int | None, at_most: int) -> list[str]:
@@ -123,7 +135,14 @@ def _end_of(path: Path, since: int, until: int | None, at_most: int) -> list[str
         return []
     pieces = text.replace("\r", "\n").split("\n")
     # The beginning of the first line was not read.
-    return pieces[1:] if start > begin and len(pieces) > 1 else pieces
+    if start == begin:
+        return pieces
+    return pieces[1:] if len(pieces) > 1 else [_CUT + pieces[0]]
+
+
+def _cut(line: str, max_chars: int) -> str:
+    """Return the beginning of a long line with an ellipsis, by which a mask knows that a secret may go on."""
+    return line if len(line) <= max_chars else line[: max_chars - len(_CUT)] + _CUT
 
 
 def _printable(text: str) -> str:
@@ -137,8 +156,7 @@ def _joined(newest_first: list[str], max_chars: int, separator: str = _SEPARATOR
     """Join as many of the last lines as fit. The very last is shortened if it does not fit."""
     if not newest_first:
         return ""
-    last = newest_first[0]
-    joined = last if len(last) <= max_chars else last[: max_chars - len(_CUT)] + _CUT
+    joined = _cut(newest_first[0], max_chars)
     for line in newest_first[1:]:
         longer = line + separator + joined
         if len(longer) > max_chars:

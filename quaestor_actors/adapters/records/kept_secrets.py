@@ -24,7 +24,7 @@ def keep(configuration: Configuration, values: Iterable[str], directory: Path, *
 
     Args:
         configuration: with its secrets.
-        values: of the variables in its `envFile`s.
+        values: of the variables in its `envFile`s, without the harmless ones.
         directory: the cluster's runtime directory.
         also: the digests of other secrets that stay.
 
@@ -52,7 +52,7 @@ def restored(configuration: Configuration, directory: Path) -> Configuration:
 
 
 def values_in(directory: Path) -> frozenset[str]:
-    """Return the values of all `envFile`s that are kept, to mask them."""
+    """Return the secret values of all `envFile`s that are kept, to mask them."""
     return frozenset(value for file in (directory / NAME).glob("*.json") for value in _document(file).get("values", ()))
 
 

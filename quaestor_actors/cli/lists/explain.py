@@ -313,7 +313,7 @@ def _shown_lines(lines: Iterable[bytes], directory: Path) -> tuple[str, ...]:
     """Return lines that a member has written, ready to be shown: people paste an explanation into tickets."""
     texts = [line.decode(errors="replace") for line in lines]
     if secrets := kept_secrets.values_in(directory):
-        from quaestor_actors.core.operator.secrets import without_values
+        from quaestor_actors.core.operator.masking import without_values
 
         texts = [without_values(text, secrets) for text in texts]
     return tuple(text.expandtabs() for text in texts)

@@ -7,15 +7,12 @@ address is masked, and so is a long key.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Final
 
 MASK: Final = "***"
 NEW_MASK: Final = "*** (new)"
 """In place of a secret that was not there before a change."""
-
-_SHORTEST: Final = 6
-"""Shorter values, such as `1` and `true`, are no secrets, and are part of many other words."""
 
 _NAME: Final = re.compile(
     r"(?<!by)pass(?!age|eng|ive|ing)|pwd|secret|token|credential|cookie|bearer|signature|auth(?!or(?!iz))"
@@ -54,19 +51,6 @@ def masked(text: str) -> str:
     All that follows a telling name within a word is hidden, because nobody knows where the secret ends.
     """
     return _masked(text, lambda _: MASK)
-
-
-def without_values(text: str, secrets: Iterable[str]) -> str:
-    """Return a line of a program's output without these secrets, also where the line was cut in one."""
-    values = {line for value in secrets for line in value.splitlines() if len(line) >= _SHORTEST}
-    for value in sorted(values, key=len, reverse=True):
-        text = text.replace(value, MASK)
-    cut = text.removesuffix("…")
-    for value in values:
-        start = cut.rfind(value[:_SHORTEST])
-        if cut != text and start >= 0 and value.startswith(cut[start:]):
-            return cut[:start] + MASK
-    return text
 
 
 def masked_change(before: str, after: str) -> tuple[str, str]:

@@ -17,6 +17,7 @@ from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.operator import plan
 from quaestor_actors.core.operator.change import Canary, Change, Verdict
 from quaestor_actors.core.operator.history import Entry, Past, Result
+from quaestor_actors.core.operator.secret_values import select_secrets
 from quaestor_actors.core.spec import ApplyChanges, ClusterSpec, FailedChange
 from quaestor_actors.errors import OperationError
 
@@ -94,7 +95,7 @@ class Changes:
         """
         if self._runtime is None or spec.origin is None:
             return
-        values = (value for agent in spec.agents for _, value in agent.secrets)
+        values = select_secrets({variable for agent in spec.agents for variable in agent.secrets})
         good = self._good_entry
         # Without secrets the history is not read.
         is_needed = good is not None and good.former is not None and (self._runtime / kept_secrets.NAME).is_dir()

@@ -1,0 +1,87 @@
+"""Undoes the escapes that programs put into their output, and finds the original place of each decoded byte.
+
+One step undoes the escapes of JSON, Python, C, shells, URLs, forms, HTML and SQL together. A secret may itself contain
+what looks like an escape. So callers decode the secret in the same way, and compare the results of all steps.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_right
+from collections.abc import Iterable
+from typing import Final
+
+Span = tuple[int, int]
+"""The start and the end of a part of a text."""
+
+_MOST_STEPS: Final = 5
+"""Enough for a URL in a Python value in JSON in JSON, and for the spaces that remain."""
+
+_SPACES: Final = bytes.maketrans(bytes([*range(0x1B), *range(0x1C, 0x20), 0x7F, ord("+")]), b" " * 33)
+"""Forms write a space as `+`, and a line that was cleaned for a screen has spaces for its control characters."""
+
+_ESCAPE: Final = re.compile(
+    rb"(?=[\\%&'\" \x1b])(?:"
+    rb"\\u(?P<pair>[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2})"
+    rb"|\\(?:u(?=[0-9a-fA-F]{4})|U00(?=(?:0[0-9a-fA-F]|10)[0-9a-fA-F]{4}))(?P<point>(?<=u).{4}|.{6})"
+    rb"|(?:\\x|%)(?P<byte>[0-9a-fA-F]{2})"
+    rb"|\\(?P<octal>[0-3][0-7]{2})"
+    rb"|(?P<space>\\[abfnrtv]|  +)"
+    rb"|(?P<quote>'\\''|'\"'\"'|''|\"\")"
+    rb"|\\(?P<sign>[^0-9A-Za-z])"
+    rb"|(?P<entity>&#?[0-9A-Za-z]{2,8};)"
+    rb"|(?P<colour>\x1b\[[0-?]*+[ -/]*+[@-~]))"
+)
+
+
+def encode(text: str) -> bytes:
+    """Return a text in UTF-8, with the bytes that were not UTF-8 as they were."""
+    try:
+        return text.encode(errors="surrogateescape")
+    except UnicodeEncodeError:
+        # JSON can name half of a surrogate pair.
+        return text.encode(errors="replace")
+
+
+def decode_in_steps(text: bytes) -> list[bytes]:
+    """Return a text after each step of decoding. The first has the length of the text, and all its escapes."""
+    steps = [text.translate(_SPACES)]
+    while len(steps) <= _MOST_STEPS and (decoded := _ESCAPE.sub(_decode, steps[-1])) != steps[-1]:
+        steps.append(decoded.translate(_SPACES))
+    return steps
+
+
+def locate(spans: Iterable[Span], before: bytes) -> list[Span]:
+    """Return where parts of a decoded text were one step before."""
+    starts, escapes, shift = [0], [(0, 0, 0)], 0
+    for found in _ESCAPE.finditer(before):
+        starts.append(found.start() - shift)
+        shift += len(found[0]) - len(_decode(found))
+        escapes.append((found.start(), found.end(), shift))
+
+    def origin(at: int) -> Span:
+        start, end, moved = escapes[bisect_right(starts, at) - 1]
+        return (start, end) if at + moved < end else (at + moved, at + moved + 1)
+
+    return [(origin(start)[0], origin(end - 1)[1]) for start, end in spans]
+
+
+def _decode(found: re.Match[bytes]) -> bytes:
+    kind = found.lastgroup or ""
+    text = found[kind]
+    match kind:
+        case "pair":
+            decoded = bytes.fromhex(text.replace(b"\\u", b"").decode()).decode("utf-16-be").encode()
+        case "point":
+            decoded = encode(chr(int(text, 16)))
+        case "byte" | "octal":
+            decoded = bytes([int(text, 16 if kind == "byte" else 8)])
+        case "entity":
+            import html  # noqa: PLC0415 - its table is large, and few logs need it
+
+            decoded = encode(html.unescape(text.decode()))
+        case "quote" | "sign":
+            decoded = text[:1]
+        case _:
+            decoded = b" " if kind == "space" else b""
+    return decoded
