@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+import posixpath
+import re
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
-from urllib.parse import quote, unquote_to_bytes
+from urllib.parse import quote, unquote_to_bytes, urlparse
 
 from quaestor_actors.cluster.leader_address import Paths, address_of, other_leader
 from quaestor_actors.cluster.member import Member
@@ -24,6 +27,8 @@ _DENIAL = "websocket.http.response"
 _PATH_SIGNS = "/!$&'()*+,;=:@"
 """Signs that a path may have as they are, by RFC 3986, besides letters and digits."""
 _URL_SIGNS = "".join(map(chr, range(0x21, 0x7F)))
+_ORIGIN = re.compile(r"\A[a-zA-Z][a-zA-Z0-9+.-]*://[^/]*")
+"""A request may name a whole URL (RFC 9112, 3.2.2), and some servers leave its scheme and host in the path."""
 _READ_BYTES = 65_536
 
 
@@ -48,9 +53,26 @@ def LeaderOnly(  # noqa: N802 - it stands for one of two classes, as `app` needs
         redirect: makes the URL instead.
     """
     rule = _Rule(cluster, paths, address, redirect)
-    # As servers distinguish them: a function, or an object with such a method.
-    is_asynchronous = any(map(inspect.iscoroutinefunction, (app, type(app).__call__)))
-    return _Asgi(app, rule) if is_asynchronous else _Wsgi(app, rule)
+    return _Asgi(app, rule) if _is_asgi(app) else _Wsgi(app, rule)
+
+
+def _is_asgi(app: Any) -> bool:
+    """Return whether an application is asynchronous, or needs the three arguments of ASGI; WSGI has two."""
+    is_object = not (inspect.isroutine(app) or inspect.isclass(app) or isinstance(app, partial))
+    # Ask the object, not its class: Sentry's middleware chooses its method when it is made.
+    call = app.__call__ if is_object else app
+    if inspect.iscoroutinefunction(call):
+        return True
+    return _accepts(call, 3) and (not _accepts(call, 2) or inspect.iscoroutinefunction(inspect.unwrap(call)))
+
+
+def _accepts(call: Callable[..., Any], count: int) -> bool:
+    """Return whether a callable is known to take so many arguments; compiled code may have no signature."""
+    try:
+        inspect.signature(call, follow_wrapped=False).bind(*range(count))
+    except (TypeError, ValueError):
+        return False
+    return True
 
 
 class _Answer:
@@ -73,15 +95,16 @@ class _Rule:
         self._address = address
         self._redirect = redirect
 
-    def answer(self, path: str, target: Callable[[], str], scheme: str) -> _Answer | None:
+    def answer(self, path: str, roots: Sequence[str], target: Callable[[], str], scheme: str) -> _Answer | None:
         """Return the answer to a request; None: the application answers.
 
         Args:
-            path: that of the request, decoded, as the application sees it.
+            path: that of the request, decoded, as the application gets it.
+            roots: the places where the application is mounted, if the path may still start with one.
             target: returns the whole path and the query as the URL has them.
             scheme: `http`, `https`, `ws` or `wss`.
         """
-        if path not in self._paths or self._cluster.is_leader():
+        if not self._is_for_leader(path, roots) or self._cluster.is_leader():
             return None
         leader = other_leader(self._cluster)
         if leader is None:
@@ -94,9 +117,26 @@ class _Rule:
         url = quote(url, safe=_URL_SIGNS)
         return _Answer(307, "Temporary Redirect", {"Location": url}, f"the leader is at {url}")
 
+    def _is_for_leader(self, path: str, roots: Sequence[str]) -> bool:
+        """Return whether any framework could route a path to one of the leader's.
+
+        They differ, and the one behind this guard is unknown. The leader can answer a request too many; a follower
+        must not.
+        """
+        for whole in (path, _parse_path(path)):
+            mounts = [root.rstrip("/") for root in roots if root.strip("/") and whole.startswith(root.rstrip("/"))]
+            routes = [whole.removeprefix(mount) for mount in mounts]
+            # Falcon routes by the whole path, and Starlette does if the mount ends within a segment.
+            if not any(mount in self._paths and f"{whole}/".startswith(f"{mount}/") for mount in mounts):
+                routes.append(whole)
+            if any(each in self._paths for route in routes for each in _normalise(route)):
+                return True
+        return False
+
     def _url(self, leader: Peer, target: str, scheme: str) -> str | None:
         if self._redirect is not None:
-            return self._redirect(leader, target)
+            # To `urljoin`, a path that starts with two slashes names another host.
+            return self._redirect(leader, f"/{target.lstrip('/')}")
         address = address_of(leader, self._address)
         if address is None:
             return None
@@ -107,13 +147,30 @@ class _Rule:
         return f"{address.replace('http', 'ws', 1) if is_http else address}".rstrip("/") + target
 
 
+def _parse_path(path: str) -> str:
+    """Return the path that Quart finds in a request that names a URL."""
+    try:
+        return path if path.startswith("/") else urlparse(path).path
+    except ValueError:
+        return path
+
+
+def _normalise(route: str) -> Iterator[str]:
+    """Yield a route as it is, with single slashes, and without dot segments."""
+    yield route
+    # In a router's regular expression, `$` also matches before a last line feed.
+    merged = re.sub("/+", "/", f"/{route}").removesuffix("\n")
+    yield merged
+    yield posixpath.normpath(merged)
+
+
 def _unavailable(text: str) -> _Answer:
     return _Answer(503, "Service Unavailable", {"Retry-After": str(RETRY_AFTER_S)}, text)
 
 
 def _target(path: str, query: str) -> str:
     """Return path and query as in a URL. Characters beyond ASCII stand for bytes, as servers read them."""
-    whole = f"{path}?{query}" if query else path
+    whole = _ORIGIN.sub("", path) + (f"?{query}" if query else "")
     return quote(f"{'' if whole.startswith('/') else '/'}{whole}".encode("latin-1"), safe=_URL_SIGNS)
 
 
@@ -123,9 +180,9 @@ class _Wsgi:
         self._rule = rule
 
     def __call__(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
-        # PEP 3333: each character stands for one byte of the decoded path.
-        path = environ.get("PATH_INFO", "").encode("latin-1").decode(errors="replace")
-        answer = self._rule.answer(path, lambda: _wsgi_target(environ), environ["wsgi.url_scheme"])
+        # PEP 3333: each character stands for one byte of the decoded path. Bottle drops bytes that are no UTF-8.
+        path = environ.get("PATH_INFO", "").encode("latin-1").decode(errors="ignore")
+        answer = self._rule.answer(path, (), lambda: _wsgi_target(environ), environ["wsgi.url_scheme"])
         if answer is None:
             found: Iterable[bytes] = self._app(environ, start_response)
             return found
@@ -156,12 +213,15 @@ class _Asgi:
     def __init__(self, app: Any, rule: _Rule) -> None:
         self._app = app
         self._rule = rule
+        self._root = getattr(app, "root_path", None)
 
     async def __call__(self, scope: Scope, receive: Any, send: Send) -> None:
         kind, answer = scope["type"], None
         if kind in {"http", "websocket"}:
             scheme = scope.get("scheme") or ("http" if kind == "http" else "ws")
-            answer = self._rule.answer(_route(scope), lambda: _asgi_target(scope), scheme)
+            # FastAPI replaces the server's mount with its own.
+            roots = [root for root in (scope.get("root_path"), self._root) if isinstance(root, str)]
+            answer = self._rule.answer(scope["path"], roots, lambda: _asgi_target(scope), scheme)
         if answer is None:
             await self._app(scope, receive, send)
         elif kind == "websocket" and _DENIAL not in (scope.get("extensions") or {}):
@@ -172,12 +232,6 @@ class _Asgi:
             headers = [(name.lower().encode(), value.encode()) for name, value in answer.headers.items()]
             await send({"type": f"{kind}.start", "status": answer.status, "headers": headers})
             await send({"type": f"{kind}.body", "body": answer.body})
-
-
-def _route(scope: Scope) -> str:
-    """Return the path of a request without the place where the application is mounted."""
-    path, root = str(scope["path"]), str(scope.get("root_path") or "").rstrip("/")
-    return path.removeprefix(root) if f"{path}/".startswith(f"{root}/") else path
 
 
 def _asgi_target(scope: Scope) -> str:

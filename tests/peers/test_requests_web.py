@@ -9,11 +9,14 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any
+from urllib.parse import urljoin
 from wsgiref.simple_server import WSGIRequestHandler, make_server
 
 import pytest
+from starlette.applications import Starlette
 from support.groups import run_groups
 from support.ports import free_port
 from support.programs import one_daemon
@@ -207,6 +210,83 @@ def test__a_path_is_compared_as_the_application_sees_it(follower: Cluster) -> No
     assert headers["Location"] == "http://leader.example:8001/k%C3%A4se"
 
 
+@pytest.mark.parametrize(
+    "path",
+    [
+        # Flask, Quart and Falcon
+        "//orders",
+        "///orders/7",
+        "orders",
+        "/api//bills",
+        # Quart
+        "http://other.example/orders",
+        "http://other.example//orders;a",
+        "x:ord\ters",
+        # Routers with regular expressions, and those that resolve dots or do not
+        "/orders\n",
+        "/free/../orders",
+        "/./orders",
+        "//orders/../free",
+    ],
+)
+def test__a_path_that_a_framework_routes_to_the_leaders__is_redirected_to_its_host(
+    follower: Cluster, path: str
+) -> None:
+    paths = ["/orders", "/api/bills"]
+    status, headers, _ = wsgi(LeaderOnly(shop, follower, paths=paths), path)
+    assert status.startswith("307")
+    assert headers["Location"].startswith("http://leader.example:8001/")
+    assert asgi_location(LeaderOnly(asgi_shop, follower, paths=paths), path) == headers["Location"]
+
+
+@pytest.mark.parametrize(
+    "path", ["//free", "/free//orders", "/Orders", "/%6Frders", "http://orders/", "http://[/", "*"]
+)
+def test__an_odd_path_that_is_not_the_leaders__reaches_the_application(follower: Cluster, path: str) -> None:
+    assert wsgi(LeaderOnly(shop, follower, paths=["/orders"]), path)[0] == "200 OK"
+    assert asgi(LeaderOnly(asgi_shop, follower, paths=["/orders"]), path) == [{"type": "the application got http"}]
+
+
+def test__bytes_that_bottle_drops_from_a_path__do_not_hide_it(follower: Cluster) -> None:
+    _, headers, _ = wsgi(LeaderOnly(shop, follower, paths=["/orders"]), "/ord\xffers")
+    assert headers["Location"] == "http://leader.example:8001/ord%FFers"
+
+
+def test__a_request_that_names_another_host__does_not_lead_there(follower: Cluster) -> None:
+    url = "http://other.example/orders"
+    app = LeaderOnly(asgi_shop, follower)
+    assert asgi_location(app, url, raw_path=url.encode()) == "http://leader.example:8001/orders"
+    app = LeaderOnly(asgi_shop, follower, redirect=lambda _, path: urljoin("http://leader.example", path))
+    assert asgi_location(app, "//other.example/orders") == "http://leader.example/other.example/orders"
+
+
+@pytest.mark.parametrize(
+    ("root", "path", "guarded", "is_redirected"),
+    [
+        ("/shop", "/shop//orders", "/orders", True),
+        ("/shop/", "/shop/orders", "/orders", True),
+        ("/shop", "/shoporders", "/orders", True),
+        ("/shop", "http://other.example/shop/orders", "/orders", True),
+        ("/shop", "/shop/orders", "/shop/orders", True),
+        ("/ord", "/orders", "/orders", True),
+        ("/shop", "/shop/free", "/orders", False),
+        ("/orders", "/orders/free", "/orders", False),
+    ],
+)
+def test__a_mount_is_removed_in_each_way_that_frameworks_have(
+    follower: Cluster, root: str, path: str, guarded: str, *, is_redirected: bool
+) -> None:
+    (first, *_) = asgi(LeaderOnly(asgi_shop, follower, paths=[guarded]), path, root_path=root)
+    assert (first.get("status") == 307) is is_redirected
+
+
+def test__an_application_that_knows_its_own_mount__as_fastapi_does(follower: Cluster) -> None:
+    app = Starlette()
+    app.root_path = "/v1"
+    location = asgi_location(LeaderOnly(app, follower, paths=["/orders"]), "/v1/orders")
+    assert location == "http://leader.example:8001/v1/orders"
+
+
 def test__a_mounted_application_names_its_own_paths_and_the_url_has_the_whole_path(follower: Cluster) -> None:
     _, headers, _ = wsgi(LeaderOnly(shop, follower, paths=["/orders"]), "/orders/7", SCRIPT_NAME="/shop")
     assert headers["Location"] == "http://leader.example:8001/shop/orders/7"
@@ -288,9 +368,44 @@ def test__other_events_of_a_server_reach_the_application(follower: Cluster) -> N
     assert asgi(LeaderOnly(asgi_shop, follower), "/", type="lifespan") == [{"type": "the application got lifespan"}]
 
 
-def test__an_object_with_an_asynchronous_call_is_an_asgi_application(follower: Cluster) -> None:
-    class Framework:
-        async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
-            await asgi_shop(scope, receive, send)
+class Framework:
+    """An ASGI application as most frameworks have it."""
 
-    assert asgi_location(LeaderOnly(Framework(), follower), "/") == "http://leader.example:8001/"
+    async def __call__(self, *arguments: Any) -> None:
+        """Answer a request."""
+        await asgi_shop(*arguments)
+
+
+class Reporter:
+    """A middleware that chooses its method when it is made, as Sentry's does."""
+
+    __slots__ = ("__call__",)
+
+    def __init__(self, app: Any) -> None:
+        """Stand for an application."""
+        self.__call__ = app
+
+
+def decorate(function: Any, app: Any) -> Any:
+    """Return an application that has the name and the signature of a function, as decorators do."""
+    return wraps(function)(lambda *given: app(*given))  # noqa: PLW0108 - it hides the application's signature
+
+
+@pytest.mark.parametrize(
+    "app",
+    [
+        Framework(),
+        Reporter(asgi_shop),
+        partial(asgi_shop),
+        partial(Starlette()),
+        decorate(asgi_shop, asgi_shop),
+        lambda scope, receive, send: asgi_shop(scope, receive, send),  # noqa: PLW0108 - it is no coroutine function
+    ],
+)
+def test__a_wrapped_asgi_application__is_recognised(follower: Cluster, app: Any) -> None:
+    assert asgi_location(LeaderOnly(app, follower), "/") == "http://leader.example:8001/"
+
+
+@pytest.mark.parametrize("app", [Reporter(shop), partial(shop), decorate(lambda _request, _a, _b: None, shop)])
+def test__a_wrapped_wsgi_application__is_recognised(follower: Cluster, app: Any) -> None:
+    assert wsgi(LeaderOnly(app, follower, paths=["/orders"]), "/free") == ("200 OK", {}, b"/free")
