@@ -10,5 +10,6 @@ raise SystemExit(run_cluster(spec))
 from __future__ import annotations
 
 from quaestor_actors.cli.launcher import Narrator, run_cluster
+from quaestor_actors.core.spec import ClusterSpec
 
-__all__ = ["Narrator", "run_cluster"]
+__all__ = ["ClusterSpec", "Narrator", "run_cluster"]

@@ -53,6 +53,11 @@ CHECK_S = 0.1
 
 RETRY_S = 0.1
 
+# The names of version 0.1.0.
+LOOK_S = LOOKUP_S
+LOOK_PATIENCE_S = LOOKUP_TIMEOUT_S
+SLICE_S = CHECK_S
+
 _ERRORS = {
     Trouble.UNKNOWN: NoSuchActorError,
     Trouble.LOST: HostLostError,

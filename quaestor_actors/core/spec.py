@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
 
+from quaestor_actors.core import environment
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.probe import ProbeSpec
@@ -39,6 +40,12 @@ ADMIN_PORT = 7071
 
 BALANCER_SERVICE = "ServiceDiscoveryGrpc"
 """The service name under which the balancer answers health checks, beside the empty one."""
+
+# Users import these from here.
+COOKIE_VARIABLE = environment.COOKIE_VARIABLE
+FENCING_TOKEN_VARIABLE = environment.FENCING_TOKEN_VARIABLE
+STORE_PASSWORD_VARIABLE = environment.STORE_PASSWORD_VARIABLE
+STORE_USER_VARIABLE = environment.STORE_USER_VARIABLE
 
 
 class ShutdownAction(StrEnum):
