@@ -23,6 +23,7 @@ from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.adapters.members.floating_processes import FloatingProcesses
 from quaestor_actors.adapters.members.processes import WatchedProcess
+from quaestor_actors.adapters.records.takeovers import may_take_over
 from quaestor_actors.adapters.records.term_file import RememberedTerm, TermFile
 from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.hosts.coordination import Coordination, CoordinationRules, Event, KillSlots, present_hosts
@@ -84,7 +85,10 @@ class CoordinatorActor(ProcessActor):
         self._processes = self.outside.make(FloatingProcesses, message.directory)
         before = self._saved_term = self._file.load()
         term, granted = (None, {}) if before is None else (before.term, dict(before.granted))
-        self._state = coordination.create(now=self.outside.boot_clock(), term=term, granted=granted)
+        now, takeovers = self.outside.boot_clock(), message.directory / "coordinator.takeovers"
+        if term is not None and not may_take_over(takeovers, now=now, ttl_s=self._rules.ttl_s):
+            term = None
+        self._state = coordination.create(now=now, term=term, granted=granted)
         self._store_thread = self._make_store_thread(message)
         self._store_thread.start()
         self.watch(self._store_events.fd, self._handle_store_events)

@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 import socket
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 from thespian.actors import ActorAddress
@@ -38,6 +39,7 @@ from quaestor_actors.adapters.etcd.store_here import StoreHere
 from quaestor_actors.adapters.etcd.store_thread import StoreThread
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.adapters.records.lease_file import LeaseFile, RememberedLease
+from quaestor_actors.adapters.records.takeovers import may_take_over
 from quaestor_actors.core.location import Location, Registration, join_address
 from quaestor_actors.core.registry import local_registry, location_key, registrar
 from quaestor_actors.core.registry.local_registry import Registry
@@ -163,7 +165,7 @@ class _AnyRegistry(TreeActor):
         self._rules = _rules(message)
         self._lease_file = LeaseFile(message.directory) if message.stores else None
         self._saved_lease: RememberedLease | None = None
-        self._registrar = self._restored_registrar(fallback=message.static if message.stores else ())
+        self._registrar = self._restored_registrar(message.directory, fallback=message.static if message.stores else ())
         self._store_name = _store_name(message.stores)
         self._store = self._make_store(message)
         self._store.start()
@@ -177,10 +179,14 @@ class _AnyRegistry(TreeActor):
         self._apply(ClockAdvanced())
         self.send(sender, Ready(identity=self.identity, pid=os.getpid()))
 
-    def _restored_registrar(self, fallback: tuple[Registration, ...]) -> Registrar:
+    def _restored_registrar(self, directory: Path, fallback: tuple[Registration, ...]) -> Registrar:
         remembered = self._lease_file.load() if self._lease_file else None
         lease = NO_LEASE if remembered is None else remembered.lease
-        goes_on = remembered is not None and remembered.ttl_s == self._rules.ttl_s
+        goes_on = (
+            remembered is not None
+            and remembered.ttl_s == self._rules.ttl_s
+            and may_take_over(directory / "registry.takeovers", now=self.outside.boot_clock(), ttl_s=remembered.ttl_s)
+        )
         return registrar.create(
             now=self.outside.clock(),
             fallback=fallback,

@@ -57,8 +57,12 @@ def start(directory: Path) -> WatchedProcess:
 
 
 def _running_warden(directory: Path) -> WatchedProcess | None:
+    """Return the process that the file names, if a warden has it locked: otherwise it may be of an earlier boot."""
     try:
-        pid, ticks = (directory / LOCK_NAME).read_text(encoding="ascii").split()
+        with (directory / LOCK_NAME).open("r+", encoding="ascii") as lock:
+            if not _is_taken(lock):
+                return None
+            pid, ticks = lock.read().split()
         return processes.watch(ProcessId(pid=int(pid), start_ticks=int(ticks)))
     except (FileNotFoundError, ValueError):
         return None
@@ -75,17 +79,18 @@ def main() -> None:
     with (directory / LOCK_NAME).open("a+", encoding="ascii") as lock:
         if _is_taken(lock):
             return
+        lock.truncate(0)
+        lock.write(f"{os.getpid()} {start_ticks(os.getpid())}\n")
+        lock.flush()
         watch_over(directory)
 
 
 def _is_taken(lock: IO[str]) -> bool:
+    """Return whether another process has the lock; if not, take it."""
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         return True
-    lock.truncate(0)
-    lock.write(f"{os.getpid()} {start_ticks(os.getpid())}\n")
-    lock.flush()
     return False
 
 

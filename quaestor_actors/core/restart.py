@@ -86,3 +86,35 @@ def vary(part: float, draw: float) -> float:
 def own_draw(draw: float, name: str) -> float:
     """Return a random number from 0 to 1 for one name, derived from a number that several of them share."""
     return (draw + zlib.crc32(name.encode()) / 2**32) % 1.0
+
+
+TAKEOVER_GAP_S = 10.0
+"""Longer than each pause before a restart. A process that has lived for so long, or as long as a lease, has worked."""
+CRASH_LOOP_TAKEOVERS = 5
+
+
+@dataclass(frozen=True, slots=True)
+class Takeovers:
+    """A series of processes, each of which went on with a lease soon after the one before. Times are seconds.
+
+    Each renews the lease before it knows which keys are outdated. If all crash, those keys would stay for ever.
+    """
+
+    count: int = 0
+    first_at: float = 0.0
+    last_at: float = 0.0
+
+    @property
+    def duration_s(self) -> float:
+        """How long the series has lasted."""
+        return self.last_at - self.first_at
+
+    def add(self, now: float, ttl_s: float) -> Takeovers:
+        """Return the series with one more process. After a longer gap, or a reboot, a new series begins."""
+        if self.count and 0 <= now - self.last_at <= min(ttl_s, TAKEOVER_GAP_S):
+            return Takeovers(self.count + 1, self.first_at, now)
+        return Takeovers(1, now, now)
+
+    def is_crash_loop(self, ttl_s: float) -> bool:
+        """Return whether so many have kept the lease alive for longer than it would have lasted without them."""
+        return self.count >= CRASH_LOOP_TAKEOVERS and self.duration_s > ttl_s

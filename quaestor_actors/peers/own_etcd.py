@@ -55,6 +55,8 @@ class OwnEtcd:
         """The next start follows it."""
         self._care = EtcdCare(plan.name, spec, self.restart)
         self._pid = pid
+        self._pidfd: int | None = None
+        """Signals go by this: if the daemon's parent reaps etcd, its pid is free before the daemon knows."""
         self._restarting: asyncio.TimerHandle | None = None
         self._is_stopping = False
         self._pause_s = RESTART_S
@@ -97,16 +99,28 @@ class OwnEtcd:
         return ""
 
     def _watch(self, pid: int) -> None:
-        pidfd = system_calls.pidfd_open(pid)
-        asyncio.get_running_loop().add_reader(pidfd, self._ended, pidfd, pid)
+        try:
+            self._pidfd = system_calls.pidfd_open(pid)
+        except ProcessLookupError:
+            asyncio.get_running_loop().call_soon(self._ended, pid)
+        else:
+            asyncio.get_running_loop().add_reader(self._pidfd, self._ended, pid)
 
-    def _ended(self, pidfd: int, pid: int) -> None:
-        asyncio.get_running_loop().remove_reader(pidfd)
-        os.close(pidfd)
+    def _signal(self, number: signal.Signals) -> None:
+        if self._pidfd is not None:
+            # It may just have ended.
+            with contextlib.suppress(ProcessLookupError):
+                system_calls.pidfd_send_signal(self._pidfd, number)
+
+    def _ended(self, pid: int) -> None:
         code = 0
-        # If it is a child of the daemon's parent, that reaps it.
-        with contextlib.suppress(ChildProcessError):
-            code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+        if self._pidfd is not None:
+            asyncio.get_running_loop().remove_reader(self._pidfd)
+            os.close(self._pidfd)
+            self._pidfd = None
+            # If it is a child of the daemon's parent, that reaps it.
+            with contextlib.suppress(ChildProcessError):
+                code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
         self._pid = None
         self._care.note_end()
         if not self._is_stopping:
@@ -128,9 +142,8 @@ class OwnEtcd:
 
     def restart(self) -> None:
         """End etcd. It starts again soon."""
-        if self._pid is not None:
-            # An orderly end could take minutes: etcd waits for its connections to lost hosts.
-            os.kill(self._pid, signal.SIGKILL)
+        # An orderly end could take minutes: etcd waits for its connections to lost hosts.
+        self._signal(signal.SIGKILL)
 
     def keep_log_small(self) -> None:
         """Rename the log when it is large, and look after the data. Call this each second."""
@@ -146,12 +159,11 @@ class OwnEtcd:
         if self._restarting is not None:
             self._restarting.cancel()
         await self._care.close()
-        if self._pid is not None:
-            os.kill(self._pid, signal.SIGTERM)
+        self._signal(signal.SIGTERM)
         end = time.monotonic() + STOP_S
         while self._pid is not None:
             if time.monotonic() > end:
-                os.kill(self._pid, signal.SIGKILL)
+                self._signal(signal.SIGKILL)
             await asyncio.sleep(LOOK_S)
 
 

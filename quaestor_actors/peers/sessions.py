@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import zlib
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -11,6 +12,7 @@ from pathlib import Path
 from quaestor_actors.adapters.etcd.store_thread import Spawner
 from quaestor_actors.adapters.machine.boot_clock import boot_clock
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
+from quaestor_actors.adapters.records.takeovers import may_take_over
 from quaestor_actors.core.peers.joining import UnusableMessageError
 from quaestor_actors.peers.connection import Connection
 from quaestor_actors.peers.group_session import GroupSession
@@ -115,11 +117,14 @@ class Sessions:
                 # Only if this daemon is killed now, its members lose their places for a moment.
                 self._log.error("cannot write %s: %s", LEASES_NAME, error.strerror)
 
+        lease, takeovers = self._leases.get(key, 0), Path(f"takeovers-{zlib.crc32(ascii(key).encode()):08x}.json")
+        if lease and not may_take_over(takeovers, now=boot_clock(), ttl_s=store.spec.lease_ttl_s):
+            lease = 0
         return GroupSession(
             store,
             loop=self._loop,
             connections=self._connections,
-            lease=self._leases.get(key, 0),
+            lease=lease,
             save_lease=save_lease,
             records=self._records,
             members_changed=self._members_changed,

@@ -214,3 +214,23 @@ def test__late_message_of_the_root__is_corrected_by_the_next_one(begin: Start) -
     tree.processes.exit(tree.member("Cron/1"))
     tree.pass_time(5.0)
     check(tree)
+
+
+@pytest.mark.parametrize(
+    ("name", "prefix"), [("coordinator", cluster_keys.prefix_of("hello") + "hosts/"), ("registry", "services/")]
+)
+def test__actor_that_keeps_crashing__its_lease_ends_and_the_first_that_works_has_a_new_one(
+    begin: Start, name: str, prefix: str
+) -> None:
+    def leases() -> set[int]:
+        return {each.lease for each in tree.world.loop.run_until_complete(tree.world.store.range(prefix)).entries}
+
+    tree = begin()
+    (first,) = leases()
+    for _ in range(7):
+        tree.kill(name)
+        tree.pass_time(6.5)
+    assert first not in leases()
+    tree.pass_time(30.0)
+    check(tree)
+    assert leases()

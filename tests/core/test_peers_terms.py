@@ -295,3 +295,11 @@ def test__hand_over__without_etcd_is_answered_at_once(world: World) -> None:
     world.hosts[0].hand_over("b")
     world.run(0.01)
     assert world.hosts[0].answers[0][0] == "etcd"
+
+
+def test__reboot__no_pid_of_the_previous_boot_is_looked_up_and_its_keys_go_before_the_lease(world: World) -> None:
+    leader, follower = start(world, "a", "b")
+    leader.host.reboot()
+    world.run(3.0)
+    assert leader.id not in leader.host.watched
+    assert world.believing() == [follower]

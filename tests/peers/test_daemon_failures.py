@@ -86,3 +86,22 @@ def test__the_daemon_hangs__its_leader_steps_down_before_a_member_elsewhere_lead
         wait_until(lambda: leader.ask("cluster.get_leader_info().identifier").get("answer") == "b", what="the group")
         other.kill()
         leader.expect(leads=True)
+
+
+@pytest.mark.long
+def test__the_daemon_keeps_crashing__a_member_elsewhere_leads(groups: Groups) -> None:
+    with run_etcd(groups.folder.parent) as etcd, run_groups(groups.folder.with_name("elsewhere")) as elsewhere:
+        address = [node.address for node in etcd.nodes]
+        leader, other = (
+            each.start("shop", name, etcd=address, lease_s=5) for each, name in ((groups, "a"), (elsewhere, "b"))
+        )
+        leader.expect(leads=True)
+
+        def crash_after_renewal() -> bool:
+            if groups.group():
+                os.kill(groups.daemon(), signal.SIGKILL)
+            return any(each["leads"] for each in other.changes())
+
+        wait_until(crash_after_renewal, timeout_s=60, what="another leader")
+        assert leader.expect(leads=False)["at"] < other.expect(leads=True)["at"]
+        assert "this one takes a new lease" in (groups.folder / "daemon.log").read_text()

@@ -25,12 +25,17 @@ def queued_s(folder: str) -> float:
 
 
 def start_ticks(pid: int) -> int | None:
-    """Return the start time of a live process in clock ticks since boot; None for a zombie or a missing process."""
+    """Return the start time of a live process in clock ticks since boot.
+
+    It is None for a zombie, for a missing or hidden process (hidepid), and for a thread's id, which /proc also has.
+    """
     try:
-        state, ticks = stat(pid)
-    except (FileNotFoundError, ProcessLookupError):
+        fields = _fields(pid)
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
         return None
-    return None if state in {b"Z", b"X"} else ticks
+    # No parent gets a signal at the end of a thread.
+    is_thread = fields[35] == b"-1"
+    return None if is_thread or fields[0] in {b"Z", b"X"} else int(fields[19])
 
 
 def stat(pid: int) -> tuple[bytes, int]:
@@ -39,9 +44,14 @@ def stat(pid: int) -> tuple[bytes, int]:
     Raises:
         FileNotFoundError: the process is missing, or was just reaped (also ProcessLookupError).
     """
-    # The command name in parentheses may contain spaces and parentheses: count fields after the last parenthesis.
-    fields = read(f"/proc/{pid}/stat").rpartition(b")")[2].split()
+    fields = _fields(pid)
     return fields[0], int(fields[19])
+
+
+def _fields(pid: int) -> list[bytes]:
+    """Return the fields of proc_pid_stat(5) from the third on."""
+    # The command name in parentheses may contain spaces and parentheses: count fields after the last parenthesis.
+    return read(f"/proc/{pid}/stat").rpartition(b")")[2].split()
 
 
 def read_whole(path: str) -> bytes:

@@ -22,7 +22,7 @@ def watch(process: ProcessId) -> WatchedProcess | None:
     """Open a descriptor on a live process; None if it has ended or its pid now belongs to another."""
     try:
         pidfd = system_calls.pidfd_open(process.pid)
-    except ProcessLookupError:
+    except (ProcessLookupError, OverflowError):
         return None
     # The open descriptor pins the pid, so the comparison must come after it.
     if start_ticks(process.pid) != process.start_ticks:

@@ -17,11 +17,12 @@ import stat
 import struct
 import tempfile
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
 from typing import IO
 
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.machine import proc_stat
+from quaestor_actors.adapters.machine.boot_clock import boot_id
 from quaestor_actors.adapters.records import cluster_marks
 from quaestor_actors.adapters.records.cluster_marks import ProcessMark, Role
 from quaestor_actors.core.process_id import ProcessId
@@ -51,6 +52,8 @@ class SystemRecord:
     """The name of this host in the configuration, even if that has only one; empty: it has none."""
     logs: str | None = None
     """Its log directory; None: an earlier version wrote this record."""
+    boot: str | None = field(default_factory=boot_id)
+    """The boot in which it runs; None: an earlier version wrote this record."""
 
 
 def base_directory(environ: Mapping[str, str]) -> Path:
@@ -298,12 +301,27 @@ def admin_text(process: ProcessId) -> bytes:
     return f"{process.pid} {process.start_ticks}".encode()
 
 
+def running_admin(directory: Path) -> ProcessId | None:
+    """Return the recorded process of a cluster's actor system, if it runs.
+
+    A runtime directory on a disk survives a reboot. After that, another program may have the same pid and start time.
+    """
+    admin = read_admin(directory)
+    if admin is None or proc_stat.start_ticks(admin.pid) != admin.start_ticks:
+        return None
+    record = read_system_record(directory)
+    if record is not None and record.boot is not None:
+        return admin if record.boot == boot_id() else None
+    # It is starting, or of an earlier version.
+    try:
+        return admin if proc_stat.read(f"/proc/{admin.pid}/cmdline").startswith(b"quaestor: ") else None
+    except (FileNotFoundError, ProcessLookupError):
+        return None
+
+
 def is_running(directory: Path) -> bool:
     """Return whether a cluster's actor system runs and has published its address."""
-    admin = read_admin(directory)
-    return (
-        admin is not None and start_ticks(admin.pid) == admin.start_ticks and read_system_record(directory) is not None
-    )
+    return running_admin(directory) is not None and read_system_record(directory) is not None
 
 
 def system_text(record: SystemRecord) -> bytes:
@@ -314,7 +332,7 @@ def system_text(record: SystemRecord) -> bytes:
 def read_system_record(directory: Path) -> SystemRecord | None:
     """Return the published record of the actor system, or None if there is no usable one."""
     try:
-        document = json.loads((directory / SYSTEM_NAME).read_text(encoding="utf-8"))
+        document = {"boot": None, **json.loads((directory / SYSTEM_NAME).read_text(encoding="utf-8"))}
         # A later version may have written more fields.
         return SystemRecord(
             **{each.name: document[each.name] for each in fields(SystemRecord) if each.name in document}

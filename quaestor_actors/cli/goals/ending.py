@@ -169,7 +169,7 @@ class EndOfCluster:
 
     def _actors(self) -> WatchedProcess | None:
         """Return the administrator of the actor system, with which all actors end."""
-        admin = runtime_directory.read_admin(self.directory) or cluster_marks.find(Role.ACTOR_SYSTEM, self.directory)
+        admin = runtime_directory.running_admin(self.directory) or cluster_marks.find(Role.ACTOR_SYSTEM, self.directory)
         return None if admin is None else processes.watch(admin)
 
     def _kill(self, actors: WatchedProcess) -> None:

@@ -473,10 +473,11 @@ def _adopt(state: Session, name: str, change: GroupChange, now: float, rules: Se
         local = Local(
             group=name, peer=peer, value=member.value, is_connected=False, heard_at=now, has_joined=True, until=until
         )
-        if peer.boot != rules.boot:
+        if peer.boot == rules.boot:
+            effects.append(WatchProcess(number=number, process=peer.process))
+        else:
             local = replace(local, over="its machine was restarted", until=0.0)
         state = replace(state, last_adopted=number).with_local(number, local)
-        effects.append(WatchProcess(number=number, process=peer.process))
     return state, effects
 
 

@@ -39,7 +39,7 @@ from quaestor_actors.actors.messages.launcher import (
 )
 from quaestor_actors.actors.messages.supervision import Crashed, Identity, Ready, Stop, Stopped
 from quaestor_actors.actors.root.child_plans import load_actors
-from quaestor_actors.adapters.machine import disk_faults, proc_stat, systemd
+from quaestor_actors.adapters.machine import disk_faults, systemd
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
 from quaestor_actors.adapters.machine.user_name import owner_name, user_name
 from quaestor_actors.adapters.members import processes
@@ -52,7 +52,6 @@ from quaestor_actors.core.operator import plan, readiness
 from quaestor_actors.core.operator.change import canary_of
 from quaestor_actors.core.operator.diagnosis import ending_command, run_on
 from quaestor_actors.core.operator.plan import Plan
-from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.restart import Backoff
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
@@ -233,8 +232,8 @@ class Guardian:
 
     def _end_leftover(self) -> bool:
         """End the actor system that a killed launcher left behind; the new tree adopts its members."""
-        process = runtime_directory.read_admin(self._directory)
-        leftover = processes.watch(process) if process is not None and _is_ours(process) else None
+        process = runtime_directory.running_admin(self._directory)
+        leftover = None if process is None else processes.watch(process)
         if leftover is None and (marked := cluster_marks.find(Role.ACTOR_SYSTEM, self._directory)) is not None:
             # The folder was removed after the launcher had been killed.
             leftover = processes.watch(marked)
@@ -584,14 +583,3 @@ class Guardian:
         self._stop_at = time.monotonic() + STOP_MARGIN_S + readiness.ended_within_s(self._spec)
         self._source.cancel()
         self._service.stopping(status)
-
-
-def _is_ours(process: ProcessId) -> bool:
-    """Return whether a process in the runtime folder is an actor system.
-
-    After a boot, the pid and the start time in an old folder may belong to another program.
-    """
-    try:
-        return proc_stat.read(f"/proc/{process.pid}/cmdline").startswith(b"quaestor: ")
-    except (FileNotFoundError, ProcessLookupError):
-        return False

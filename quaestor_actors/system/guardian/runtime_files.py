@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import disk_faults
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import (
     ADMIN_PID_NAME,
@@ -184,8 +183,7 @@ class RuntimeFiles:
         """Raise a ConflictError if another launcher has taken the folder, and runs the cluster."""
         if not self._lock.is_lost():
             return
-        admin = runtime_directory.read_admin(self._directory)
-        is_alive = admin is not None and start_ticks(admin.pid) == admin.start_ticks
+        is_alive = runtime_directory.running_admin(self._directory) is not None
         if is_alive and _content(self._directory / ADMIN_PID_NAME) != self._files.get(ADMIN_PID_NAME):
             raise ConflictError(
                 f"another launcher (pid {runtime_directory.launcher_of(self._directory)}) runs this cluster since "

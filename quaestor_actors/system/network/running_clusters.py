@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
-from quaestor_actors.adapters.machine.proc_stat import start_ticks
 from quaestor_actors.adapters.records import cluster_marks, runtime_directory
 from quaestor_actors.adapters.records.cluster_marks import Role
 from quaestor_actors.adapters.records.launchers import BALANCER_ALONE, possible_clusters
@@ -126,8 +125,7 @@ def balancer_beside(directory: Path) -> Path | None:
 
 def is_alive(directory: Path) -> bool:
     """Return whether the launcher or the actor system of a cluster lives, even if it does not answer."""
-    admin = runtime_directory.read_admin(directory)
-    has_actors = admin is not None and start_ticks(admin.pid) == admin.start_ticks
+    has_actors = runtime_directory.running_admin(directory) is not None
     return has_actors or runtime_directory.launcher_of(directory) is not None
 
 

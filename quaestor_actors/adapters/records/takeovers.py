@@ -1,0 +1,39 @@
+"""Counts how often a new process has taken over a lease, so that a process that keeps crashing keeps none alive."""
+
+from __future__ import annotations
+
+import json
+import logging
+from dataclasses import asdict
+from pathlib import Path
+
+from quaestor_actors.adapters.records.runtime_directory import write_atomically
+from quaestor_actors.core.restart import Takeovers
+
+log = logging.getLogger(__name__)
+
+
+def may_take_over(path: Path, *, now: float, ttl_s: float) -> bool:
+    """Count a start that has found the lease of a previous process, and return whether it may go on with that lease.
+
+    Args:
+        path: the file with the count.
+        now: seconds of the clock since boot.
+        ttl_s: how long the lease lasts.
+    """
+    try:
+        document = json.loads(path.read_text(encoding="utf-8"))
+        before = Takeovers(int(document["count"]), float(document["first_at"]), float(document["last_at"]))
+    except (OSError, ValueError, KeyError, TypeError):
+        before = Takeovers()
+    after = before.add(now, ttl_s)
+    try:
+        write_atomically(path, json.dumps(asdict(after)))
+    except OSError as error:
+        log.error("cannot write %s: %s", path, error.strerror or error)  # noqa: TRY400 - a full disk is no bug
+    if not after.is_crash_loop(ttl_s):
+        return True
+    log.error(
+        "%d starts within %.0f s: this one takes a new lease, and the old one ends", after.count, after.duration_s
+    )
+    return False
