@@ -8,13 +8,14 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.config.checks.certificate import check_certificate
 from quaestor_actors.config.checks.ports import Claim
-from quaestor_actors.config.checks.private_file import check_private_file
+from quaestor_actors.config.checks.private_file import Need, read_private_file
 from quaestor_actors.config.keys.models import ApiKeys, ClusterKeys
 from quaestor_actors.config.keys.sections import Section
 from quaestor_actors.config.server import read_server
 from quaestor_actors.core.operator.api_access import tokens_in
 from quaestor_actors.core.spec import ApiSpec
 from quaestor_actors.files.paths import absolute
+from quaestor_actors.files.secret_file import PRIVATE
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import Report
@@ -52,9 +53,10 @@ def _tokens_file(section: Section[ApiKeys], folder: Path, report: Report) -> str
         return None
     path, place = absolute(folder / section.keys.tokens_file), section.place_of("tokensFile")
     to_make = f'make one with: (umask 077; echo "deploy-bot operate $(openssl rand -hex 32)" > {shlex.quote(path)})'
-    if check_private_file(path, to_make=to_make, place=place, report=report) is not None:
+    file = read_private_file(path, PRIVATE, Need.ALWAYS, to_make=to_make, place=place, report=report)
+    if file is not None:
         try:
-            tokens_in(Path(path).read_bytes())
-        except (OSError, ValueError) as error:
+            tokens_in(file.content)
+        except ValueError as error:
             report.fault(place, f"{path}: {error}")
     return path

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import os
 import re
 import shlex
 from dataclasses import dataclass
@@ -11,11 +10,12 @@ from typing import TYPE_CHECKING, Final
 
 from dotenv.parser import parse_stream
 
-from quaestor_actors.config.checks.private_file import check_private_file
+from quaestor_actors.config.checks.private_file import Need, read_private_file
 from quaestor_actors.config.yaml.report import Place
 from quaestor_actors.config.yaml.text import LINE_BREAK, place_at, text_in
 from quaestor_actors.files.folder_names import followed
 from quaestor_actors.files.paths import absolute
+from quaestor_actors.files.secret_file import ENV_FILE
 
 if TYPE_CHECKING:
     from quaestor_actors.config.files import ConfigFiles
@@ -72,21 +72,21 @@ class EnvFiles:
         self._files.watch(path)
         if path in self._files.secret_files:
             return self._files.take_secret_file(path, self._files.secret_files[path])
-        # Releases usually link to a file that they share.
-        real = os.path.realpath(followed(path, self._files.links))
-        to_make = f"create it with: install -m 600 /dev/null {shlex.quote(path)}"
-        size = check_private_file(real, to_make=to_make, place=place, report=self._report, is_needed=False)
-        if size is None:
+        file = read_private_file(
+            followed(path, self._files.links),
+            ENV_FILE,
+            Need.MAY_BE_MISSING,
+            to_make=f"create it with: install -m 600 /dev/null {shlex.quote(path)}",
+            place=place,
+            report=self._report,
+            max_bytes=MAX_BYTES + 1,
+        )
+        if file is None:
             return None
-        if size > MAX_BYTES:
+        if len(file.content) > MAX_BYTES:
             self._report.fault(place, f"{path} is larger than {MAX_BYTES >> 10} KiB; give the program its path instead")
             return None
-        try:
-            with open(real, "rb") as file:  # noqa: PTH123 - a text
-                return self._files.take_secret_file(path, file.read())
-        except OSError as error:
-            self._report.fault(place, f"{path} cannot be read: {error.strerror}")
-            return None
+        return self._files.take_secret_file(path, file.content)
 
 
 def _variables_in(content: bytes, report: Report) -> dict[str, str]:

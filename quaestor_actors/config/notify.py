@@ -8,7 +8,7 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from quaestor_actors.config.checks.private_file import check_private_file
+from quaestor_actors.config.checks.private_file import Need, read_private_file
 from quaestor_actors.config.checks.process import ExecutableNotUsableError, find_executable
 from quaestor_actors.config.keys.messages import name_hint
 from quaestor_actors.config.keys.models import MailKeys, NotifyKeys, WebhookKeys
@@ -18,6 +18,7 @@ from quaestor_actors.core.alerts.placeholders import NAMES, secrets_in, secrets_
 from quaestor_actors.core.operator.secrets import masked
 from quaestor_actors.core.spec import IncidentKind, MailSpec, ReceiverSpec, WebhookSpec
 from quaestor_actors.files.paths import absolute
+from quaestor_actors.files.secret_file import PRIVATE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -164,11 +165,12 @@ def _check_secrets(receiver: ReceiverSpec, section: Section[NotifyKeys], report:
     place = section.place_of("secretsFile")
     name = needed[0] if needed else "NAME"
     to_make = f'make it with: (umask 077; echo "{name} SECRET" > {shlex.quote(path)})'
-    if check_private_file(path, to_make=to_make, place=place, report=report, is_needed=False) is None:
+    file = read_private_file(path, PRIVATE, Need.MAY_BE_MISSING, to_make=to_make, place=place, report=report)
+    if file is None:
         return
     try:
-        known = secrets_in(Path(path).read_bytes())
-    except (OSError, ValueError) as error:
+        known = secrets_in(file.content)
+    except ValueError as error:
         report.fault(place, f"{path}: {error}")
         return
     for name in needed:

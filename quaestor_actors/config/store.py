@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import importlib.util
-import os
-import shlex
-import stat
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.ports import host_key, on_same_host
+from quaestor_actors.config.checks.private_file import Need, read_private_file
 from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
 from quaestor_actors.core.etcd.password_file import MAX_BYTES, password_in
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.spec import KEY_VALUE_STORE, StoreSpec
-from quaestor_actors.files.paths import absolute, is_file
+from quaestor_actors.files.paths import absolute
+from quaestor_actors.files.secret_file import PASSWORD
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -30,8 +29,6 @@ OF_CLIENTS: Final = frozenset({"endpoints", "hosts", "leaseTtlSeconds", "storeUs
 
 OF_MEMBERS: Final = frozenset({"peerPort", "dataDirectory"})
 """Keys that only a KeyValueStore agent has, and that concern the etcd that the cluster starts."""
-
-_OF_OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 
 Addresses = tuple[tuple[str, int], ...]
 
@@ -144,30 +141,20 @@ def _check_credentials(agent: AgentSection, *, folder: Path, environ: Mapping[st
     if keys.store_user is None and not environ.get(STORE_USER_VARIABLE):
         report.fault(place, f"needs storeUser, or {STORE_USER_VARIABLE} in the environment")
     path = absolute(folder / keys.store_password_file)
-    _check_secret(path, place=place, report=report)
+    _check_password(path, place=place, report=report)
     return path
 
 
-def _check_secret(path: str, *, place: Place, report: Report) -> None:
-    if not is_file(path):
-        report.lack(place, f"there is no file {path}")
+def _check_password(path: str, *, place: Place, report: Report) -> None:
+    file = read_private_file(path, PASSWORD, Need.MAY_BE_UNREACHABLE, place=place, report=report, max_bytes=MAX_BYTES)
+    if file is None:
         return
     try:
-        with Path(path).open("rb") as stream:
-            mode = os.fstat(stream.fileno()).st_mode
-            password = password_in(stream.read(MAX_BYTES)).strip()
-    except PermissionError:
-        report.fault(place, f"this user cannot read {path}; change its owner or its permissions")
-        return
-    except OSError as error:
-        report.lack(place, f"{path} cannot be read: {error.strerror}")
-        return
+        password = password_in(file.content).strip()
     except UnicodeDecodeError:
         report.fault(place, f"{path} is not UTF-8 text; save it as UTF-8")
         return
-    if mode & _OF_OTHERS:
-        report.fault(place, f"users other than its owner can access {path}; run: chmod 600 {shlex.quote(path)}")
-    elif not password:
+    if not password:
         report.fault(place, f"the first line of {path} is empty; write the password there")
 
 

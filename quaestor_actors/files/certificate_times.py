@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from datetime import datetime
-from pathlib import Path
 
 from quaestor_actors.files.pem import identity_of
+from quaestor_actors.files.secret_file import UNCHECKED, load_secret
 
 
 def validity_of(chain: str, key: str) -> tuple[datetime, datetime] | None:
@@ -16,7 +16,7 @@ def validity_of(chain: str, key: str) -> tuple[datetime, datetime] | None:
         key: the path of its private key, which tells the certificate among others in the file.
     """
     try:
-        own = identity_of(Path(chain).read_bytes(), Path(key).read_bytes()).certificate
+        own = identity_of(load_secret(chain, UNCHECKED), load_secret(key, UNCHECKED)).certificate
     except (OSError, ValueError):
         return None
     return own.not_valid_before_utc, own.not_valid_after_utc

@@ -325,7 +325,7 @@ def wrong_files(ours: Authority, folder: Path) -> list[tuple[tuple[str, str], st
     return [
         ((missing, key), f"{missing}.*cannot be read: No such file"),
         ((certificate, missing), f"{missing}.*cannot be read: No such file"),
-        ((str(folder), key), "cannot be read: Is a directory"),
+        ((str(folder), key), "is not a regular file"),
         ((str(rubbish), key), f"{rubbish}.*not a certificate chain in PEM form"),
         ((key, key), f"{key}.*not a certificate chain in PEM form"),
         ((certificate, str(rubbish)), f"{rubbish}.*no private key in PEM form without a password"),

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import base64
 import json
+import os
 import select
 import ssl
 from collections.abc import Callable
@@ -33,6 +35,7 @@ def send(receiver: ReceiverSpec, message: Message = MESSAGE) -> Outcome:
 def secrets(tmp_path: Path, **named: str) -> str:
     """Return a file with secrets."""
     file = tmp_path / "secrets"
+    file.touch(mode=0o600)
     file.write_text("".join(f"{name} {secret}\n" for name, secret in named.items()))
     return str(file)
 
@@ -121,6 +124,60 @@ def test__webhook__without_a_connection_or_a_secret__says_so(tmp_path: Path) -> 
     assert send(wrong).problem == "the address does not begin with https:// or http://"
 
 
+def test__webhook_with_user_and_password__uses_basic_authentication_and_shows_neither(tmp_path: Path) -> None:
+    credentials = base64.b64encode("shop:tulip/gärden@42".encode()).decode()
+    with webhook() as server:
+        file = secrets(tmp_path, url=server.url.replace("://", "://shop:tulip%2Fgärden@42@"))
+        receiver = ReceiverSpec(name="r", webhook=WebhookSpec(url="{secret:url}"), secrets_file=file)
+        assert send(receiver) == Outcome()
+        server.answers.append((401, {}, f"{' ' * 490}{json.dumps('tulip/gärden@42')} in Basic {credentials}"))
+        assert send(receiver).problem == 'HTTP 401 Unauthorized: "***" in Basic c2hvcD***'
+    assert server.headers[0]["Authorization"] == f"Basic {credentials}"
+
+
+@pytest.mark.parametrize(
+    "rest", ["shop:tulip/x@127.0.0.1/", "shop:tulip#x@127.0.0.1/", "[tulip]/", "127.0.0.1/tu lip", "127.0.0.1/tülip"]
+)
+def test__webhook_with_an_invalid_address__quotes_no_part_of_it(tmp_path: Path, rest: str) -> None:
+    file = secrets(tmp_path, url=f"http://{rest}")
+    problem = send(ReceiverSpec(name="r", webhook=WebhookSpec(url="{secret:url}"), secrets_file=file)).problem
+    assert (
+        problem
+        == "the address is not a valid URL; percent-encode spaces, letters beyond ASCII, and / ? # in a password"
+    )
+
+
+@pytest.mark.parametrize("proxy", ["http:/shop:tulip@127.0.0.1", "http://shop:tulip"])
+def test__invalid_proxy__is_not_quoted(monkeypatch: pytest.MonkeyPatch, proxy: str) -> None:
+    monkeypatch.setenv("http_proxy", proxy)
+    monkeypatch.setenv("no_proxy", "")
+    problem = send(ReceiverSpec(name="r", webhook=WebhookSpec(url=f"http://127.0.0.1:{free_port()}/"))).problem
+    assert problem == "the name of a header, or the proxy in https_proxy or http_proxy, is not valid"
+
+
+def test__program_that_prints_its_credentials__is_quoted_without_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PAGER_TOKEN", "tulip-garden")
+    monkeypatch.setenv("https_proxy", "http://shop:rose-garden@127.0.0.1:1")
+    command = ("/bin/sh", "-c", 'echo "$PAGER_TOKEN $https_proxy $1" >&2; exit 1', "--password", "sunshine")
+    problem = send(ReceiverSpec(name="r", program=command)).problem
+    assert problem == "/bin/sh exited with code 1: *** http://shop:***@127.0.0.1:1 ***"
+
+
+def test__secrets_file_that_is_replaced__works_with_a_remark_unless_others_control_it(tmp_path: Path) -> None:
+    with webhook() as server:
+        file = Path(secrets(tmp_path, url=server.url))
+        receiver = ReceiverSpec(name="r", webhook=WebhookSpec(url="{secret:url}"), secrets_file=str(file))
+        flaw = f"users other than its owner can access {file}; run: chmod 600 {file}"
+        file.chmod(0o644)
+        assert send(receiver) == Outcome(remark=flaw)
+        file.chmod(0o666)
+        assert send(receiver) == Outcome(problem=flaw)
+        file.unlink()
+        os.mkfifo(file, 0o600)
+        assert send(receiver) == Outcome(problem=f"{file} is not a regular file; name the file itself")
+    assert len(server.documents) == 1
+
+
 def test__webhook_with_tls__needs_a_trusted_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     authority = Authority(tmp_path, is_strict=True)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -167,6 +224,15 @@ def test__mail__that_some_may_not_get__has_arrived_with_a_remark() -> None:
     assert len(server.mails) == 1
     refused = send(ReceiverSpec(name="r", mail=spec)).problem
     assert refused == "127.0.0.1: [Errno 111] Connection refused"
+
+
+def test__mail_password_beyond_ascii__is_not_quoted(tmp_path: Path) -> None:
+    with mailbox(free_port(), has_login=True) as server:
+        spec = MailSpec(
+            host="127.0.0.1", port=server.port, sender="a@b.c", to=("d@e.f",), user=USER, password=PASSWORD_PLACE
+        )
+        problem = send(ReceiverSpec(name="r", mail=spec, secrets_file=secrets(tmp_path, smtp="gärden"))).problem
+    assert problem == "the user, the password or the host has a letter beyond ASCII, which cannot be sent"
 
 
 @pytest.mark.parametrize("is_tls_port", [False, True])

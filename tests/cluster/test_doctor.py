@@ -158,7 +158,7 @@ def test__wrong_cookie__in_environment_or_file__is_found(cluster: Cluster) -> No
     assert set(findings(cluster)) == {"answer"}
     file.write_bytes(right)
     file.chmod(0o644)
-    assert "others can read" in findings(cluster)["cookie"]["what"]
+    assert "users other than its owner can access" in findings(cluster)["cookie"]["what"]
     file.chmod(0o600)
     assert findings(cluster) == {}
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 
 import pytest
 from support.certificates import Authority
 
+from quaestor_actors.cli.findings.configuration import _of_secrets
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, LoadedCluster, load_balancer, load_cluster
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import StoreSpec
@@ -180,6 +182,27 @@ def test__password_file__must_be_private_and_have_a_password(tmp_path: Path) -> 
         assert fault == f"{place}users other than its owner can access password; run: chmod 600 password"
     file.chmod(0o400)
     assert external(tmp_path, keys).spec.stores[0].password_file == str(file)
+
+
+def test__password_file_behind_a_link__works_with_a_warning_of_check_and_doctor(tmp_path: Path) -> None:
+    (tmp_path / "real").write_text("secret")
+    (tmp_path / "real").chmod(0o600)
+    (link := tmp_path / "password").symlink_to("real")
+    loaded = external(tmp_path, "storeUser: u\n  storePasswordFile: password")
+    assert [each.partition("storePasswordFile: ")[2] for each in loaded.warnings] == [
+        f"{link} is a link; name the file itself"
+    ]
+    assert [(each.severity, each.what) for each in _of_secrets(loaded.spec)] == [
+        ("warning", f"the password for etcd: {link} is a link")
+    ]
+
+
+def test__password_file_that_is_a_fifo__holds_up_only_what_needs_it(tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "password", 0o600)
+    (fault,) = complaints(tmp_path, "storeUser: u\n  storePasswordFile: password")
+    assert fault.endswith("password is not a regular file; name the file itself")
+    (warning,) = load_cluster(tmp_path, environ={}, is_tolerant=True).warnings
+    assert warning.endswith("everything that needs it waits, and the rest runs")
 
 
 def test__credentials__may_be_in_the_environment(tmp_path: Path) -> None:

@@ -232,9 +232,9 @@ def test__cookie_file__that_cannot_be_used__is_a_fault(
 
 def test__cookie_file__that_is_a_link_or_a_folder__is_a_fault(tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to("secret")
-    for name in ("link", "."):
+    for name, what in (("link", "a link"), (".", "not a regular file")):
         (fault,) = complaints(tmp_path, config=f"hosts: {THREE}, cookieFile: {name}", environ={"PATH": ""})
-        assert fault.endswith("is not a regular file; name the file itself")
+        assert fault.endswith(f"is {what}; name the file itself")
 
 
 @AS_ROOT

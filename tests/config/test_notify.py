@@ -103,3 +103,17 @@ def test__missing_file__in_a_changed_configuration__is_refused(missing: dict[str
     lacking = replace(changed, lacks=(f"there is no file {name if isinstance(name, str) else name[0]}",))
     assert diff(running, lacking).refusal == lacking.lacks[0]
     assert diff(lacking, lacking).refusal is None
+
+
+@pytest.mark.parametrize(
+    ("receiver", "expected"),
+    [
+        (f"{{webhook: {URL}}}", "found text 'https://hooks.slack.com/***'"),
+        ("{webhook: {url: http://x, headers: 'Authorization: tulip'}}", "found text 'Authorization: ***'"),
+        ("{mail: 'smtp://shop:tulip@h'}", "found text 'smtp://shop:***@h'"),
+        ("{program: [page, --token, tulip]}", "(write page --token ***)"),
+    ],
+)
+def test__secret_in_a_value_of_the_wrong_kind__is_not_quoted(folder: Path, receiver: str, expected: str) -> None:
+    errors = complaints(folder, agent("A"), config=f"notify: {{ops: {receiver}}}", environ={})
+    assert any(error.endswith(expected) for error in errors), errors

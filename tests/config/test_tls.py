@@ -115,7 +115,7 @@ def test__server__unusable_pair__is_a_fault_at_its_key(tmp_path: Path, ours: Aut
     kinds = "it supports RSA keys and the elliptic curves P-256 and P-384"
     for certificate, key, expected in (
         ("gone.pem", "one.key", [f"{at_certificate}there is no file {tmp_path}/gone.pem"]),
-        (".", "one.key", [f"{at_certificate}there is no file {tmp_path}"]),
+        (".", "one.key", [f"{at_certificate}{tmp_path} is not a regular file; name the file itself"]),
         (
             "gone.pem",
             "gone.key",

@@ -112,6 +112,7 @@ def test__part_of_a_value__is_masked_alone(value, part):
         (["abcabcabc"], "abcabcabcabc, abcabcabc", "***, ***"),
         (["correct-horse"], "bad correct-h…", "bad ***"),
         (["correct-horse"], "bad correct-h... (try 2)", "bad *** (try 2)"),
+        (["correct-horse"], "bad ='cor...", "bad ='***"),
         (["correct/horse"], "bad correct%2…", "bad ***"),
         (["correct-horse-battery"], "value='correct...battery'", "value='***'"),
         (["correct-horse"], "correct-house... correct", "correct-house... correct"),

@@ -35,6 +35,7 @@ def test__name__tells_whether_its_value_may_be_a_secret(name: str) -> None:
         ("-Dspring.datasource.password=S -jar a.jar", "-Dspring.datasource.password=*** -jar a.jar"),
         ("DB_PASSWORD=S app", "DB_PASSWORD=*** app"),
         ("--header 'Authorization: Bearer S'", "--header 'Authorization: ***"),
+        ("Authorization: Bearer S -v", "Authorization: *** *** -v"),
         ("--header Authorization: S", "--header Authorization: ***"),
         ("""--json '{"port": 80, "password": "S"}'""", """--json '{"port": 80, "password": ***"""),
         ("--db 'host=db password=S'", "--db 'host=db password=***"),

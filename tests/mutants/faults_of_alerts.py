@@ -76,8 +76,8 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: a refusal shows the secret address",
         file="adapters/alerts/sending.py",
-        old="                problem = problem.replace(part, _MASK)\n",
-        new="                pass\n",
+        old="    problem = Masker(hidden).mask(problem)\n",
+        new="",
         tests=_SENT,
     ),
     Fault(

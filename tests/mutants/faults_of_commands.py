@@ -110,6 +110,13 @@ FAULTS_OF_COMMANDS = (
         tests=("tests/core/test_secrets.py",),
     ),
     Fault(
+        name="secrets: a secret inside a longer one is masked first, and the rest shows",
+        file="core/operator/masking.py",
+        old="            shown_from = max(shown_from, end)\n",
+        new="            shown_from = end\n",
+        tests=("tests/core/test_masking.py",),
+    ),
+    Fault(
         name="plan: new values of an agent without members here are no change, and never take effect",
         file="core/operator/plan.py",
         old="    if not replaced:\n",

@@ -73,9 +73,9 @@ FAULTS_OF_THE_SYSTEM = (
     ),
     Fault(
         name="cookie: one that others can read will do",
-        file="adapters/records/cookie_file.py",
-        old="    if found.st_uid != os.geteuid() or stat.S_IMODE(found.st_mode) & 0o077:\n",
-        new="    if found.st_uid != os.geteuid() or stat.S_IMODE(found.st_mode) & 0o022:\n",
+        file="files/secret_file.py",
+        old="Rules(refused=~Flaw.NO_OWNER_READ, allowed",
+        new="Rules(refused=Flaw.PUBLIC_WRITE, allowed",
         tests=("tests/system/test_cookie.py",),
     ),
     Fault(

@@ -45,7 +45,7 @@ def test__incomplete_file__is_replaced(tmp_path: Path, left: bytes) -> None:
 
 def test__folder_in_its_place__error_names_it(tmp_path: Path) -> None:
     (tmp_path / "cookie").mkdir()
-    with pytest.raises(OperationError, match="cookie: Is a directory"):
+    with pytest.raises(OperationError, match="cookie is not a regular file"):
         load_or_create_cookie(tmp_path / "cookie")
 
 

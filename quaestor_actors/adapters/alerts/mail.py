@@ -32,6 +32,11 @@ def send(mail: MailSpec, message: Message, secrets: Mapping[str, str]) -> str:
             if mail.user is not None:
                 server.login(mail.user, filled(mail.password, {}, secrets))
             return _refusals(server.send_message(written(mail, message)))
+    except UnicodeEncodeError:
+        # Its text would quote a letter of the password, and the letter's position.
+        raise NotSentError(
+            "the user, the password or the host has a letter beyond ASCII, which cannot be sent"
+        ) from None
     except smtplib.SMTPRecipientsRefused as error:
         raise NotSentError(_refusals(error.recipients)) from error
     except smtplib.SMTPResponseException as error:

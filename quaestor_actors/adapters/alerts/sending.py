@@ -12,22 +12,23 @@ import select
 import signal
 from collections.abc import Mapping
 from dataclasses import asdict
-from pathlib import Path
 from typing import NoReturn, TextIO
 
 from quaestor_actors import system_calls
 from quaestor_actors.adapters.alerts.mail import send
 from quaestor_actors.adapters.alerts.outcome import NotSentError, Outcome
 from quaestor_actors.adapters.alerts.program import run
-from quaestor_actors.adapters.alerts.webhook import post
+from quaestor_actors.adapters.alerts.webhook import list_secrets, post
 from quaestor_actors.core.alerts.message import Message
 from quaestor_actors.core.alerts.placeholders import secrets_in
+from quaestor_actors.core.operator.masking import Masker
+from quaestor_actors.core.operator.secret_values import select_credentials
 from quaestor_actors.core.spec import ReceiverSpec
+from quaestor_actors.files.secret_file import REPLACED, describe_failure, read_secret_file
 
 DEADLINE_S = 30.0
 """For one attempt. The process and all that it has started are killed then."""
 _LONGEST_PROBLEM = 300
-_MASK = "***"
 
 
 class Sending:
@@ -82,18 +83,22 @@ def _run(receiver: ReceiverSpec, message: Message, answer: TextIO) -> NoReturn:
 
 
 def _send(receiver: ReceiverSpec, message: Message) -> Outcome:
-    file, secrets = receiver.secrets_file, dict[str, str]()
+    path, secrets, warnings = receiver.secrets_file, dict[str, str](), list[str]()
+    if path is not None:
+        try:
+            file = read_secret_file(path, REPLACED)
+            secrets, warnings = secrets_in(file.content), list(file.warnings)
+        except OSError as error:
+            return Outcome(problem=describe_failure(path, error))
+        except ValueError as error:
+            return Outcome(problem=f"{path}: {error}")
     try:
-        if file is not None:
-            secrets = secrets_in(Path(file).read_bytes())
-    except (OSError, ValueError) as error:
-        return Outcome(problem=f"{file}: {error}")
-    try:
-        return Outcome(remark=_without(secrets, receiver, _send_with(receiver, message, secrets)))
+        remark = _clean(_send_with(receiver, message, secrets), receiver, secrets)
+        return Outcome(remark="; ".join(filter(None, (remark, *warnings))))
     except KeyError as error:
-        return Outcome(problem=f"{file} has no secret {error.args[0]}")
+        return Outcome(problem=f"{path} has no secret {error.args[0]}")
     except (NotSentError, ValueError) as error:
-        return Outcome(problem=_without(secrets, receiver, str(error)), wait_s=getattr(error, "wait_s", 0.0))
+        return Outcome(problem=_clean(str(error), receiver, secrets), wait_s=getattr(error, "wait_s", 0.0))
 
 
 def _send_with(receiver: ReceiverSpec, message: Message, secrets: Mapping[str, str]) -> str:
@@ -107,13 +112,13 @@ def _send_with(receiver: ReceiverSpec, message: Message, secrets: Mapping[str, s
     return ""
 
 
-def _without(secrets: Mapping[str, str], receiver: ReceiverSpec, problem: str) -> str:
-    """Return a problem as one line without secrets. A server may repeat the path of its address."""
-    hidden = [*secrets.values(), *(() if receiver.webhook is None else (receiver.webhook.url,))]
-    for secret in hidden:
-        path = secret.partition("://")[2].partition("/")[2]
-        for part in (secret, path):
-            if part:
-                problem = problem.replace(part, _MASK)
+def _clean(problem: str, receiver: ReceiverSpec, secrets: Mapping[str, str]) -> str:
+    """Return a problem as one short line without secrets. A server or a program may repeat whatever it has got."""
+    if not problem:
+        return ""
+    # A program inherits the environment, and the address of a proxy may have a password.
+    hidden = [*secrets.values(), *select_credentials(os.environ.items(), receiver.program[1:])]
+    hidden += () if receiver.webhook is None else list_secrets(receiver.webhook, secrets)
+    problem = Masker(hidden).mask(problem)
     line = " ".join("".join(each if each.isprintable() else " " for each in problem).split())
     return line[:_LONGEST_PROBLEM]

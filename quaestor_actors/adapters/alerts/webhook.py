@@ -2,27 +2,35 @@
 
 from __future__ import annotations
 
+import base64
 import email.message
 import json
+import re
 import time
 import urllib.request
 from collections.abc import Mapping
 from email.utils import parsedate_to_datetime
-from http.client import HTTPException
+from http.client import HTTPException, InvalidURL
 from typing import Any
 from urllib.error import HTTPError, URLError
-from urllib.parse import quote
+from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 from quaestor_actors.adapters.alerts.outcome import NotSentError
 from quaestor_actors.adapters.machine.package_version import package_version
 from quaestor_actors.core.alerts.message import Message, to_document
 from quaestor_actors.core.alerts.placeholders import filled
+from quaestor_actors.core.operator.secret_values import select_credentials
 from quaestor_actors.core.spec import WebhookSpec
 
 TIMEOUT_S = 15.0
-ANSWER_BYTES = 500
-"""So much of a refusal is shown."""
+ANSWER_BYTES = 8192
+"""So much of a refusal is read. It is far more than is shown, because a secret must be whole to be masked."""
 LONGEST_WAIT_S = 3600.0
+
+_URL = re.compile(
+    r"(?P<scheme>https?://)(?:(?P<login>[^/?#]*)@)?(?P<host>[^/?#]*)(?P<route>.*)", re.IGNORECASE | re.DOTALL
+)
+_BAD_ADDRESS = "the address is not a valid URL; percent-encode spaces, letters beyond ASCII, and / ? # in a password"
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):
@@ -45,8 +53,7 @@ def post(webhook: WebhookSpec, message: Message, secrets: Mapping[str, str]) -> 
     """
     values = message.values
     url = filled(webhook.url, {name: quote(value, safe="") for name, value in values.items()}, secrets)
-    if not url.lower().startswith(("https://", "http://")):
-        raise NotSentError("the address does not begin with https:// or http://")
+    url, login = _split_login(url)
     body = to_document(message) if webhook.body is None else filled(webhook.body, values, secrets)
     # HTTP has no line breaks in headers, and other letters than ASCII travel as bytes.
     headers = {
@@ -54,6 +61,8 @@ def post(webhook: WebhookSpec, message: Message, secrets: Mapping[str, str]) -> 
         for name, value in webhook.headers
     }
     own = {"Content-Type": "application/json", "User-Agent": f"quaestor/{package_version()}"}
+    if login:
+        own["Authorization"] = f"Basic {base64.b64encode(login).decode()}"
     request = urllib.request.Request(url, json.dumps(body).encode(), {**own, **headers})  # noqa: S310 - checked above
     try:
         with urllib.request.build_opener(_NoRedirects).open(request, timeout=TIMEOUT_S):
@@ -64,8 +73,41 @@ def post(webhook: WebhookSpec, message: Message, secrets: Mapping[str, str]) -> 
             raise NotSentError(_refusal(error, answer), wait_s=_wait_s(error.headers)) from error
     except URLError as error:
         raise NotSentError(f"no connection: {error.reason}") from error
+    except (InvalidURL, ValueError):
+        # Its text would quote a part of the proxy's address, or a header.
+        raise NotSentError("the name of a header, or the proxy in https_proxy or http_proxy, is not valid") from None
     except (OSError, HTTPException) as error:
         raise NotSentError(f"no answer: {error or type(error).__name__}") from error
+
+
+def list_secrets(webhook: WebhookSpec, secrets: Mapping[str, str]) -> list[str]:
+    """Return what a server must not be quoted with: the address and its path, and credentials in headers."""
+    urls = [webhook.url, *secrets.values()]
+    routes = [found["route"].removeprefix("/") for url in urls if (found := _URL.fullmatch(url))]
+    return [webhook.url, *routes, *select_credentials(webhook.headers)]
+
+
+def _split_login(url: str) -> tuple[str, bytes]:
+    """Return an address without its user and password, and those as `user:password`; empty: it has none.
+
+    Raises:
+        NotSentError: it is not valid. The errors of urllib would quote parts of it.
+    """
+    if (found := _URL.fullmatch(url.strip())) is None:
+        raise NotSentError("the address does not begin with https:// or http://")
+    address = found["scheme"] + found["host"] + found["route"]
+    sent = address.partition("#")[0]
+    try:
+        parts = urlsplit(address)
+        is_valid = bool((parts.hostname or "").encode("idna")) and parts.port != 0
+    except ValueError:
+        is_valid = False
+    if not is_valid or " " in sent or not sent.isprintable() or not (parts.path + parts.query).isascii():
+        raise NotSentError(_BAD_ADDRESS)
+    if not found["login"]:
+        return address, b""
+    user, _, password = found["login"].partition(":")
+    return address, unquote_to_bytes(f"{user}:{password}")
 
 
 def _refusal(error: HTTPError, answer: str) -> str:

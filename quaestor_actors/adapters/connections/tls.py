@@ -22,6 +22,7 @@ from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine.file_watch import Signature, signature_of
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
+from quaestor_actors.files.secret_file import PRIVATE_KEY, UNCHECKED, RefusedFileError, Rules, load_secret
 
 if TYPE_CHECKING:
     import grpc
@@ -340,8 +341,8 @@ def _read_pair(file: str, key_file: str | None) -> tuple[bytes, bytes]:
     """
     from quaestor_actors.files.pem import UnusablePemError, identity_of  # noqa: PLC0415
 
-    chain = _read(file, at=0)
-    key = chain if key_file is None else _read(key_file, at=1)
+    chain = _read(file, PRIVATE_KEY if key_file is None else UNCHECKED, at=0)
+    key = chain if key_file is None else _read(key_file, PRIVATE_KEY, at=1)
     try:
         identity = identity_of(chain, key)
     except UnusablePemError as error:
@@ -383,7 +384,7 @@ def _read_roots(file: str) -> bytes:
     from quaestor_actors.files.pem import authorities_of  # noqa: PLC0415
 
     try:
-        return authorities_of(_read(file, at=2)).pem
+        return authorities_of(_read(file, UNCHECKED, at=2)).pem
     except ValueError as error:
         raise _UnusableError(file, "is unusable: it holds no certificates in PEM form", at=2) from error
 
@@ -401,9 +402,11 @@ def system_roots() -> str | None:
     return paths.cafile
 
 
-def _read(path: str, *, at: int) -> bytes:
+def _read(path: str, rules: Rules, *, at: int) -> bytes:
     try:
-        return Path(path).read_bytes()
+        return load_secret(path, rules)
+    except RefusedFileError as error:
+        raise _UnusableError(path, f"is unusable: {error}", at=at) from error
     except OSError as error:
         raise _UnusableError(path, f"cannot be read: {error.strerror}", at=at) from error
 

@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
-from pathlib import Path
 from typing import Any, TypeVar
 
 import grpc
@@ -27,6 +26,7 @@ from quaestor_actors.core.store import (
     StoreUnavailableError,
 )
 from quaestor_actors.errors import OperationError
+from quaestor_actors.files.secret_file import PASSWORD_IN_USE, describe_failure, load_secret
 
 KEEPALIVE_S = 6.0
 """The pause between pings of a silent connection. etcd closes one that is pinged every 5 s or more often."""
@@ -281,10 +281,9 @@ class Login:
 
     def _read(self, file: str) -> str:
         try:
-            with Path(file).open("rb") as opened:
-                password = password_in(opened.read(MAX_BYTES))
+            password = password_in(load_secret(file, PASSWORD_IN_USE, max_bytes=MAX_BYTES))
         except OSError as error:
-            raise StoreDeniedError(f"the password file {file} cannot be read: {error.strerror}") from error
+            raise StoreDeniedError(f"etcd's password: {describe_failure(file, error)}") from error
         except UnicodeDecodeError:
             # Without the cause, whose text would show what the file contains.
             raise StoreDeniedError(f"the password file {file} is not UTF-8 text; save it as UTF-8") from None

@@ -502,7 +502,9 @@ class _RunningCommand:
             return
         if not piece:
             self._loop.remove_reader(self._stdout)
-        self.output = (self.output + piece)[-OUTPUT_BYTES:]
+        output = self.output + piece
+        # The ellipsis tells the supervisor's mask that the beginning of a secret may be missing.
+        self.output = output if len(output) <= OUTPUT_BYTES else b"..." + output[-OUTPUT_BYTES:]
 
     def _reap(self) -> None:
         # Until it is reaped, no other process can have its pid, which is also the id of the group.

@@ -8,8 +8,10 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-Signature = tuple[str, int, int, int] | None
-"""Of a file: its real folder, because a link may lead to the same file in another one; its inode, size and time."""
+Signature = tuple[str, int, int, int, int, int] | None
+"""Of a file: its real folder, because a link may lead to the same file in another one; its inode, size and time; and
+its mode and owner, which decide whether a secret file is used.
+"""
 
 
 class FileWatch:
@@ -66,4 +68,4 @@ def signature_of(path: Path) -> Signature:
     except OSError:
         # Reading it will report the reason.
         return None
-    return os.path.realpath(path.parent), found.st_ino, found.st_size, found.st_mtime_ns
+    return os.path.realpath(path.parent), found.st_ino, found.st_size, found.st_mtime_ns, found.st_mode, found.st_uid

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import os
-import stat
 from pathlib import Path
 
 from quaestor_actors.errors import OperationError
+from quaestor_actors.files.secret_file import COOKIE, RefusedFileError, load_secret
 
 COOKIE_BYTES = 32
 
@@ -27,16 +26,11 @@ def read_cookie(path: Path, *, remedy: str) -> bytes:
         OperationError: the cookie is missing, or cannot be used; the message names the file and the remedy.
     """
     try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
-        try:
-            found = os.fstat(descriptor)
-            cookie = os.read(descriptor, COOKIE_BYTES + 1)
-        finally:
-            os.close(descriptor)
+        cookie = load_secret(path, COOKIE, max_bytes=COOKIE_BYTES + 1)
+    except RefusedFileError as error:
+        raise OperationError(f"cannot use the cookie: {error}") from error
     except OSError as error:
         raise OperationError(f"cannot read the cluster's cookie {path}: {error.strerror}") from error
-    if found.st_uid != os.geteuid() or stat.S_IMODE(found.st_mode) & 0o077:
-        raise OperationError(f"others can read or replace the cookie {path}: make it your own file, and chmod 600 it")
     if len(cookie) != COOKIE_BYTES:
         raise OperationError(f"the cookie {path} is not {COOKIE_BYTES} bytes long: {remedy}")
     if is_torn(cookie):

@@ -22,6 +22,7 @@ from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.hosts.selector import named
 from quaestor_actors.core.operator.diagnosis import Finding, Severity, ending_command
 from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.files.secret_file import UNCHECKED, load_secret
 from quaestor_actors.system.guardian.leftover_members import unconfigured_members
 from quaestor_actors.system.network.host_endpoint import COOKIE_NAME
 from quaestor_actors.system.network.running_clusters import (
@@ -220,7 +221,7 @@ def _suspended(tree: TreeView) -> Iterator[Finding]:
 
 def _differs(file: Path, digits: str) -> bool:
     try:
-        return file.read_bytes() != bytes.fromhex(digits)
+        return load_secret(file, UNCHECKED) != bytes.fromhex(digits)
     except (OSError, ValueError):
         return True
 

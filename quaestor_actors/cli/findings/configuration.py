@@ -22,6 +22,15 @@ from quaestor_actors.core.operator.diagnosis import Finding, Severity, of_certif
 from quaestor_actors.core.spec import KEY_VALUE_STORE, ClusterSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.files.certificate_times import validity_of
+from quaestor_actors.files.secret_file import (
+    ENV_FILE,
+    PASSWORD,
+    PRIVATE,
+    PRIVATE_KEY,
+    Rules,
+    describe_failure,
+    read_secret_file,
+)
 from quaestor_actors.serving import ports
 from quaestor_actors.system.network.cookie import COOKIE_BYTES
 from quaestor_actors.system.network.host_endpoint import endpoint_of
@@ -142,26 +151,40 @@ def _is_of_cluster(pid: int, own: set[int]) -> bool:
 
 
 def _of_secrets(spec: ClusterSpec) -> Iterator[Finding]:
-    # A certificate without a key beside it has the key in its own file.
-    found = []
-    if spec.balancer is not None:
-        found.append((spec.balancer.private_key_file or spec.balancer.certificate, "the balancer's key"))
-    if spec.api is not None:
-        found += [(spec.api.private_key_file, "the key of the API"), (spec.api.tokens_file, "the tokens of the API")]
-    found += [(_key_of(agent.tls), f"the key for {agent.agent_type}") for agent in spec.agents]
-    for store in spec.stores:
-        found += [(store.password_file, "the password for etcd"), (_key_of(store.tls), "the key for etcd")]
     # Several agents may share a file.
-    for name, what in dict(found).items():
-        if name is None:
-            continue
+    files = {name: (what, rules) for name, what, rules in _list_secret_files(spec) if name is not None}
+    for name, (what, rules) in files.items():
         try:
-            mode = stat.S_IMODE(Path(name).stat().st_mode)
+            file = read_secret_file(name, rules, max_bytes=0)
         except OSError as error:
-            yield _secret(f"{what} cannot be read: {error.strerror}", name)
+            yield _secret(f"{what}: {describe_failure(name, error)}", name)
             continue
-        if mode & 0o077:
+        mode = stat.S_IMODE(file.status.st_mode)
+        # systemd's credentials and Debian's keys belong to root, who lets this user read them by an ACL or a group.
+        granted = stat.S_IRGRP if file.status.st_uid == 0 != os.geteuid() else 0
+        if mode & 0o077 & ~granted:
             yield _secret(f"{what} can be read or replaced by others (mode {mode:03o})", name)
+            continue
+        for warning in file.warnings:
+            flaw, _, remedy = warning.rpartition("; ")
+            yield Finding(check="secrets", severity=Severity.WARNING, what=f"{what}: {flaw}", where=name, remedy=remedy)
+
+
+def _list_secret_files(spec: ClusterSpec) -> Iterator[tuple[str | None, str, Rules]]:
+    """Yield the paths of files with secrets, each with its purpose and its rules."""
+    if spec.balancer is not None:
+        # A certificate without a key beside it has the key in its own file.
+        yield spec.balancer.private_key_file or spec.balancer.certificate, "the balancer's key", PRIVATE_KEY
+    if spec.api is not None:
+        yield spec.api.private_key_file, "the key of the API", PRIVATE_KEY
+        yield spec.api.tokens_file, "the tokens of the API", PRIVATE
+    yield from ((_key_of(agent.tls), f"the key for {agent.agent_type}", PRIVATE_KEY) for agent in spec.agents)
+    for store in spec.stores:
+        yield store.password_file, "the password for etcd", PASSWORD
+        yield _key_of(store.tls), "the key for etcd", PRIVATE_KEY
+    # The other names are those of `{env:NAME}`.
+    env_files = () if spec.origin is None else (name for name in spec.origin.secrets if name.startswith("/"))
+    yield from ((name, "envFile", ENV_FILE) for name in env_files)
 
 
 def _key_of(tls: ClientTls) -> str | None:

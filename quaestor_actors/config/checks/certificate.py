@@ -6,18 +6,18 @@ An expired certificate is only a warning: clocks differ, and the peer's clock de
 from __future__ import annotations
 
 import os
-import shlex
-import stat
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar, assert_never
 
+from quaestor_actors.config.checks.private_file import Need, read_private_file
 from quaestor_actors.config.checks.windows import is_in_certificate_store, name_on_linux
 from quaestor_actors.config.keys.models import Keys
 from quaestor_actors.config.yaml.report import one_line
 from quaestor_actors.core.location import ClientTls
-from quaestor_actors.files.paths import absolute, is_file
+from quaestor_actors.files.paths import absolute
 from quaestor_actors.files.pem import USABLE_KINDS, PemFault, UnusablePemError, authorities_of, identity_of, may_sign
+from quaestor_actors.files.secret_file import PRIVATE_KEY, UNCHECKED
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import Place, Report
 
 KeysT = TypeVar("KeysT", bound=Keys)
-
-_OF_OTHERS: Final = stat.S_IROTH | stat.S_IWOTH
 
 MAX_BYTES: Final = 4 * 1024 * 1024
 """Twenty times the size of a system's trusted roots. A larger file is probably the wrong one."""
@@ -153,22 +151,14 @@ def _absolute(folder: Path, name: str) -> str:
 
 
 def _content(file: str, *, place: Place, report: Report, is_secret: bool = False) -> bytes | None:
-    if not is_file(file):
-        report.lack(place, f"there is no file {file}")
+    rules = PRIVATE_KEY if is_secret else UNCHECKED
+    read = read_private_file(file, rules, Need.MAY_BE_UNREACHABLE, place=place, report=report, max_bytes=MAX_BYTES + 1)
+    if read is None:
         return None
-    try:
-        with Path(file).open("rb") as stream:
-            if is_secret:
-                _warn_of_mode(file, os.fstat(stream.fileno()).st_mode, place=place, report=report)
-            content = stream.read(MAX_BYTES + 1)
-        if len(content) <= MAX_BYTES:
-            return content
+    if len(read.content) > MAX_BYTES:
         report.fault(place, f"{file} is larger than {MAX_BYTES >> 20} MiB; name a file of certificates or keys")
-    except PermissionError:
-        report.fault(place, f"this user cannot read {file}; change its owner or its permissions")
-    except OSError as error:
-        report.lack(place, f"{file} cannot be read: {error.strerror}")
-    return None
+        return None
+    return read.content
 
 
 def _check_pair(certificate: str, key: str | None, *, places: tuple[Place, Place], report: Report) -> None:
@@ -209,13 +199,6 @@ def _fault_message(fault: PemFault, certificate: str, key: str | None) -> str:
             return f"{key} does not belong to {certificate}"
         case _:
             assert_never(fault)
-
-
-def _warn_of_mode(file: str, mode: int, *, place: Place, report: Report) -> None:
-    if mode & _OF_OTHERS:
-        what = "read" if mode & stat.S_IROTH else "overwrite"
-        advice = f"run: chmod o= {shlex.quote(file)}"
-        _warn(report, place, f"every user of this machine can {what} {file}; {advice}")
 
 
 def _warn_of_time(file: str, leaf: x509.Certificate, *, place: Place, report: Report) -> None:

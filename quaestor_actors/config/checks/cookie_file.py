@@ -5,9 +5,10 @@ from __future__ import annotations
 import shlex
 from typing import TYPE_CHECKING, Final
 
-from quaestor_actors.config.checks.private_file import check_private_file
+from quaestor_actors.config.checks.private_file import Need, read_private_file
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.files.paths import absolute
+from quaestor_actors.files.secret_file import PRIVATE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -54,6 +55,8 @@ def _how_to_make(path: str) -> str:
 
 def _check_file(path: str, *, place: Place, report: Report) -> None:
     to_make = f"{_how_to_make(path)}, and copy it to the others"
-    size = check_private_file(path, to_make=to_make, place=place, report=report)
-    if size not in {None, COOKIE_BYTES}:
+    file = read_private_file(
+        path, PRIVATE, Need.ALWAYS, to_make=to_make, place=place, report=report, max_bytes=COOKIE_BYTES
+    )
+    if file is not None and (size := file.status.st_size) != COOKIE_BYTES:
         report.fault(place, f"{path} has {size} bytes instead of {COOKIE_BYTES}; {_how_to_make(path)}")

@@ -11,6 +11,7 @@ from quaestor_actors.core.etcd.flags import flag_of, flags_of
 from quaestor_actors.core.placeholders import filled
 from quaestor_actors.files.folder_names import current_folder
 from quaestor_actors.files.pem import PemFault, UnusablePemError, authorities_of, has_strict_form, identity_of
+from quaestor_actors.files.secret_file import UNCHECKED, load_secret
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -78,9 +79,6 @@ def _problems(flags: dict[str, str], *, folder: str) -> Iterator[tuple[str, str]
 def _content(file: Path) -> bytes | None:
     """Return the contents of a file; None: it is missing, or only etcd's own user may read it."""
     try:
-        if not file.is_file():
-            return None
-        with file.open("rb") as stream:
-            return stream.read(MAX_BYTES)
+        return load_secret(file, UNCHECKED, max_bytes=MAX_BYTES)
     except OSError:
         return None

@@ -1,53 +1,55 @@
-"""Checks a file that only the user of the cluster may read, because it has a secret."""
+"""Reads a secret file that the configuration names, and reports its errors and warnings at the place of its key."""
 
 from __future__ import annotations
 
-import os
-import shlex
-import stat
-from typing import TYPE_CHECKING, Final
+from enum import Enum, auto
+from typing import TYPE_CHECKING
+
+from quaestor_actors.config.yaml.report import one_line
+from quaestor_actors.files.secret_file import IrregularFileError, RefusedFileError, describe_failure, read_secret_file
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import Place, Report
+    from quaestor_actors.files.secret_file import Rules, SecretFile
 
-_OF_OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
+
+class Need(Enum):
+    """In which state of a file the rest of the cluster may start."""
+
+    ALWAYS = auto()
+    """In none but a usable one, because a part of the cluster would be open, or closed to everybody."""
+    MAY_BE_MISSING = auto()
+    MAY_BE_UNREACHABLE = auto()
+    """Also if its directory cannot be entered, or something else has its name, as before a volume is mounted."""
 
 
-def check_private_file(path: str, *, to_make: str, place: Place, report: Report, is_needed: bool = True) -> int | None:
-    """Return the size of a file; None: it is missing, or others can read it, and the report has the fault.
+def read_private_file(
+    path: str, rules: Rules, need: Need, *, place: Place, report: Report, to_make: str = "", max_bytes: int = -1
+) -> SecretFile | None:
+    """Return a file; None: it cannot be used, and the report says why.
 
     Args:
         path: of the file, absolute.
-        to_make: for people, how to make it.
+        rules: for its owner, mode and links.
+        need: whether the rest of the cluster may start without it.
         place: of the key that names it.
-        report: takes the fault.
-        is_needed: nothing runs without it, because a part of the cluster would be open, or closed to everybody.
+        report: takes the errors and warnings.
+        to_make: for people, how to make it.
+        max_bytes: the most to read; -1: all.
     """
     try:
-        found = os.lstat(path)
-    except (FileNotFoundError, NotADirectoryError):
-        message = f"there is no file {path}; {to_make}"
-        if is_needed:
-            report.fault(place, message, may_pass=True)
-        else:
-            report.lack(place, message)
-        return None
+        file = read_secret_file(path, rules, max_bytes=max_bytes)
     except OSError as error:
-        report.fault(place, f"{path} cannot be read: {error.strerror}", may_pass=True)
+        is_missing = isinstance(error, FileNotFoundError | NotADirectoryError)
+        is_refused = isinstance(error, RefusedFileError)
+        is_unreachable = not is_refused or isinstance(error, IrregularFileError)
+        missing = "; ".join(filter(None, (f"there is no file {path}", to_make)))
+        message = missing if is_missing else describe_failure(path, error)
+        if (need is Need.MAY_BE_MISSING and is_missing) or (need is Need.MAY_BE_UNREACHABLE and is_unreachable):
+            report.lack(place, message)
+        else:
+            report.fault(place, message, may_pass=not is_refused)
         return None
-    fault = _fault_of(path, found)
-    if fault:
-        report.fault(place, fault)
-    return None if fault else found.st_size
-
-
-def _fault_of(path: str, found: os.stat_result) -> str:
-    if not stat.S_ISREG(found.st_mode):
-        return f"{path} is not a regular file; name the file itself"
-    if found.st_uid != os.geteuid():
-        return f"{path} belongs to another user; run as root: chown {os.geteuid()} {shlex.quote(path)}"
-    if found.st_mode & _OF_OTHERS:
-        return f"users other than its owner can access {path}; run: chmod 600 {shlex.quote(path)}"
-    if not found.st_mode & stat.S_IRUSR:
-        return f"its owner cannot read {path}; run: chmod 600 {shlex.quote(path)}"
-    return ""
+    for warning in file.warnings:
+        report.warn(place, one_line(warning))
+    return file

@@ -12,9 +12,15 @@ import yaml
 
 from quaestor_actors.config.yaml.loader import PLAIN_TAG
 from quaestor_actors.config.yaml.report import one_line
+from quaestor_actors.core.operator.secrets import MASK, masked
 
 Scalar = str | int | float | bool | None
 Value = Scalar | tuple["Value", ...] | dict[str, "Value"]
+
+_WEBHOOK_PATH: Final = re.compile(r"(?P<server>https?://[^\s/]+/)\S{8,}")
+"""A long path is the password of most webhooks."""
+_READ: Final = 1000
+"""So much of a long text is searched for secrets: far more than is shown."""
 
 _NULL: Final = frozenset({"", "~", "null", "Null", "NULL"})
 _TRUE: Final = frozenset({"true", "True", "TRUE"})
@@ -90,8 +96,11 @@ def plain_value(node: yaml.Node, *, as_written: bool = False) -> Value:
 
 
 def shown(text: str) -> str:
-    """Return text for one line of a message: unprintable characters are escaped, and long text is cut."""
-    line = one_line(text)
+    """Return text for one line of a message: without evident secrets, with unprintable characters escaped, and cut.
+
+    Errors of a configuration go on to the launcher's log, the API and alerts.
+    """
+    line = one_line(_WEBHOOK_PATH.sub(rf"\g<server>{MASK}", masked(text[:_READ])))
     return line if len(line) <= _SHOWN else line[: _SHOWN - 3] + "..."
 
 

@@ -21,6 +21,8 @@ _STRIDE: Final = SHORTEST - _KEY_BYTES + 1
 _ELLIPSIS: Final = "…".encode()
 _CUT: Final = re.compile(rb"\.{3,}|%s|%s" % (_ELLIPSIS, _ELLIPSIS[::-1]))
 """The sign that a text was cut here, in either direction of reading."""
+_CUT_WORD: Final = re.compile(rb"(?<![0-9A-Za-z])(?=(.{3,5}?)(\.{3}|%s))" % _ELLIPSIS)
+"""The rest of a cut word that is too short for the index."""
 _HALF_ESCAPE: Final = re.compile(rb"(?:\\[uUx]?[0-9a-fA-F]*|%[0-9a-fA-F]?|&#?\w*)$")
 _LONGEST_ESCAPE: Final = 10
 _URL_SAFE: Final = bytes.maketrans(b"+/", b"-_")
@@ -98,7 +100,13 @@ class Masker:
                     yield form.span_at(text, start)
         if b"..." in text or _ELLIPSIS in text:
             yield from _find_cut(text, self._beginnings)
+            words = _CUT_WORD.finditer(text)
+            yield from ((word.start(), word.end(2)) for word in words if word[1] in self._first_letters)
             yield from ((len(text) - end, len(text) - start) for start, end in _find_cut(text[::-1], self._ends))
+
+    @cached_property
+    def _first_letters(self) -> set[bytes]:
+        return {form.text[:length] for form in self._long for length in range(SHORTEST_PASSWORD, SHORTEST)}
 
     @cached_property
     def _ends(self) -> _Index:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import binascii
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 from urllib.parse import unquote
@@ -60,6 +60,17 @@ _PIECE: Final = re.compile(r"""[^\s,;:&=/?#@"'()]{8,}""")
 def select_secrets(variables: Iterable[tuple[str, str]]) -> frozenset[str]:
     """Return the values to mask among some variables, each of which is a name and a value."""
     return frozenset(value for name, value in variables if not _is_harmless(name, value.strip()))
+
+
+def select_credentials(variables: Iterable[tuple[str, str]], arguments: Sequence[str] = ()) -> frozenset[str]:
+    """Return the evident secrets among settings that are not meant to be secret, such as a whole environment."""
+    found = set(_find_named(" ".join(arguments)))
+    for name, value in (*variables, *(("", argument) for argument in arguments)):
+        if _tells_secret(name) and name not in {"PWD", "OLDPWD"}:
+            found.add(value)
+        elif "@" in value:
+            found.update(_find_passwords(value))
+    return frozenset(found)
 
 
 def split_secret(secret: str) -> set[str]:

@@ -30,6 +30,8 @@ _NAMED: Final = re.compile(r"""(?<![\w.-])(?P<name>[\w.-]++)(?:["'\\]*\s*[=:]\s*
 """A name before its value: `--name=`, `"name": `, `name: ` or, within quotes, `--name `."""
 _ANNOUNCEMENT: Final = re.compile(r"""^-[\w.-]+$|(?<![\w.-])[\w.-]++(?=["'\\]*[:=]$)""")
 """A name whose value is the next word: `--name`, `name:`."""
+_SCHEMES: Final = frozenset({"Basic", "Bearer", "Token"})
+"""In `Authorization: Bearer TOKEN`, the secret is one word further on."""
 _USER: Final = re.compile(r"://(?:[^:/]*:)?|^[^:/]*:(?!//)")
 """The part before the password in `scheme://user:password@host` and `user:password@host`; `scheme://token@host`."""
 
@@ -71,7 +73,7 @@ def _masked(text: str, hide: Callable[[str], str]) -> str:
         # An option such as `--no-auth` has no value, and the next option follows. A text may have masks already.
         is_hidden = is_value and not word.startswith(("--", MASK))
         shown += text[end : found.start()] + (hide(word) if is_hidden else _masked_word(word, hide))
-        end, is_value = found.end(), not is_hidden and _announces_secret(word.strip("'\""))
+        end, is_value = found.end(), word in _SCHEMES if is_hidden else _announces_secret(word.strip("'\""))
     return shown + text[end:]
 
 

@@ -12,6 +12,7 @@ from quaestor_actors.adapters.records.cookie_file import COOKIE_BYTES, is_torn, 
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.errors import OperationError
+from quaestor_actors.files.secret_file import UNCHECKED, load_secret
 
 __all__ = ["COOKIE_BYTES", "is_torn", "load_cookie", "load_or_create_cookie"]
 
@@ -45,7 +46,7 @@ def load_or_create_cookie(path: Path) -> bytes:
 def _is_complete(path: Path) -> bool:
     """Return whether the path holds a complete cookie, or something else that the user must correct."""
     try:
-        return not is_torn(path.read_bytes()) or path.is_symlink()
+        return not is_torn(load_secret(path, UNCHECKED)) or path.is_symlink()
     except FileNotFoundError:
         return path.is_symlink()
     except OSError:
