@@ -40,6 +40,7 @@ from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
 from quaestor_actors.actors.messages.user_actor import FindElsewhere, FindHere, Located
 from quaestor_actors.actors.messages.view import HostView, TreeView
+from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts import finding, inquiry, membership
 from quaestor_actors.core.hosts.inquiry import Inquiry
@@ -74,6 +75,7 @@ class HostsActor(ProcessActor):
     _ring: EventRing
     _own: str
     _directory: Path
+    _logs: Path
 
     def __init__(self) -> None:
         """Begin without hosts; StartHosts names them."""
@@ -95,7 +97,7 @@ class HostsActor(ProcessActor):
             case PassedOn(request=HostsRequest() as request):
                 self._ask(request, message.reply_to)
             case PassedOn(request=EventsRequest() | OutputRequest() as request):
-                self.send(message.reply_to, records.answer(self._directory, request))
+                self.send(message.reply_to, self._read_records(request))
             case PassedOn(request=FindElsewhere() as request):
                 self._find(request, message.reply_to)
             case StatusReply() | CommandReply() | ScaleReply() | LoadsReply() | ConfigurationReply():
@@ -115,10 +117,16 @@ class HostsActor(ProcessActor):
         else:
             self._send_replies()
 
+    def _read_records(self, request: EventsRequest | OutputRequest) -> EventsReply | OutputReply:
+        reply = records.answer(self._logs, request)
+        if isinstance(reply, EventsReply):
+            return reply
+        return records.mask_output(reply, kept_secrets.values_in(self._directory))
+
     def _start(self, message: StartHosts, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
         self._own = message.own
-        self._directory = message.log_directory
+        self._directory, self._logs = message.directory, message.log_directory
         self._ring = EventRing(self, message.log_directory / RING_NAME)
         administrators = {host.name: f"{host.address}:{host.admin_port}" for host in message.hosts}
         self._membership = membership.create(administrators, own=message.own, now=self.outside.clock())

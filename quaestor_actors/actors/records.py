@@ -7,6 +7,7 @@ writes. No answer is larger than a page for each of them.
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
@@ -21,6 +22,8 @@ from quaestor_actors.adapters.output.log_parts import WantedLines, lines_in_orde
 from quaestor_actors.adapters.output.member_output import OutputFollower, OutputPosition, TimedLine, log_paths
 from quaestor_actors.adapters.records import event_log
 from quaestor_actors.core.hosts import selector
+from quaestor_actors.core.operator.log_masking import mask_lines
+from quaestor_actors.core.operator.masking import prepare_masker
 
 PAGE_BYTES = 262_144
 
@@ -41,6 +44,16 @@ def answer(
     if isinstance(request, EventsRequest):
         return _events(directory, request, page_bytes)
     return _outputs(directory, request, page_bytes)
+
+
+def mask_output(reply: OutputReply, secrets: Iterable[str]) -> OutputReply:
+    """Return a reply without this host's secrets in its lines. The host that asks does not know them."""
+    masker = prepare_masker(frozenset(secrets))
+    outputs = (
+        replace(each, lines=tuple(mask_lines(masker, each.lines, may_lack_start=True, may_lack_end=True)))
+        for each in reply.outputs
+    )
+    return replace(reply, outputs=tuple(outputs))
 
 
 def _events(directory: Path, request: EventsRequest, page_bytes: int) -> EventsReply:

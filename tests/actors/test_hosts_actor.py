@@ -72,7 +72,11 @@ class World:
             system.send(root, name)
         self.hosts = system.create(HostsActor)
         start = StartHosts(
-            identity=Identity(cluster="c", name="hosts", incarnation=1), hosts=HOSTS, own="a1", log_directory=folder
+            identity=Identity(cluster="c", name="hosts", incarnation=1),
+            hosts=HOSTS,
+            own="a1",
+            directory=folder,
+            log_directory=folder,
         )
         # The actor takes the sender of StartHosts for its root.
         system._base._pendingSends.append(PendingSend(self.roots["a1"], start, self.hosts))

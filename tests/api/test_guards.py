@@ -17,6 +17,8 @@ from support.certificates import Authority
 from support.cluster import Cluster
 from support.waiting import wait_until
 
+from quaestor_actors.cli.api.guards import LARGEST_BODY
+
 TIMEOUT_S = 30.0
 TOKEN = TOKENS["deploy-bot"].split()[1]
 BOT = f"Bearer {TOKEN}"
@@ -31,13 +33,14 @@ def status(api: ApiClient, headers: Mapping[str, str]) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize(
-    "shown", ["", "Bearer", "Bearer wrong-token-that-is-long", f"Basic {BOT}", BOT[:-1], f"{BOT} x"]
+    "shown", ["", "Bearer", "Bearer wrong-token-that-is-long", f"Basic {TOKEN}", BOT[:-1], f"{BOT} x"]
 )
 def test__request_without_a_valid_token__is_refused(api: ApiClient, shown: str) -> None:
     code, why = status(api, {"Authorization": shown})
     assert code == 401
     assert "quaestor api --token" in why
     assert "wrong-token" not in why
+    assert TOKEN[:-1] not in why
 
 
 @pytest.mark.parametrize(
@@ -71,11 +74,12 @@ def test__body_that_is_too_large__is_refused(api: ApiClient) -> None:
     assert status(api, {"Content-Length": "9" * 12})[0] == 413
 
 
-def test__limited_token__sees_its_agents_alone(api: ApiClient) -> None:
-    team = ApiClient(api.port, "web-team")
-    assert {each["member"] for each in team.get("/v1/status").document["members"]} == {"Sleeper/1", "Sleeper/2"}
-    answer = team.get("/v1/status", select="Other/1")
-    assert (answer.status, answer.document) == (403, {"error": "the token web-team is only for Sleeper"})
+def test__body_in_chunks_that_turns_out_too_large__is_refused(api: ApiClient) -> None:
+    with closing(HTTPConnection("127.0.0.1", api.port, timeout=TIMEOUT_S)) as connection:
+        chunk = b" " * (LARGEST_BODY + 1)
+        headers = {"Authorization": BOT, "Transfer-Encoding": "chunked"}
+        connection.request("POST", "/v1/stop", b"%x\r\n%s\r\n0\r\n\r\n" % (len(chunk), chunk), headers)
+        assert connection.getresponse().status == 413
 
 
 def test__own_token__needs_no_file(cluster: Cluster, api: ApiClient) -> None:
@@ -87,15 +91,21 @@ def test__own_token__needs_no_file(cluster: Cluster, api: ApiClient) -> None:
 def test__changed_file_of_tokens__counts_at_once(cluster: Cluster, api: ApiClient) -> None:
     file = cluster.directory / "tokens"
     before = file.read_text()
-    file.write_text(before.replace(TOKEN, "another-token-of-the-deploy-bot"))
-    assert status(api, {})[0] == 401
-    file.write_text("nonsense\n")
-    assert status(api, {})[0] == 401
-    file.unlink()
-    assert [status(api, {})[0] for _ in range(3)] == [401] * 3
+    for spoil in (
+        lambda: file.write_text(before.replace(TOKEN, "another-token-of-the-deploy-bot")),
+        lambda: file.write_text(f"{before}nonsense\n"),
+        file.unlink,
+    ):
+        # The token is valid until each change, or the refusal would prove nothing.
+        assert status(api, {}) == (200, "")
+        spoil()
+        try:
+            assert [status(api, {})[0] for _ in range(3)] == [401] * 3
+        finally:
+            file.touch(mode=0o600)
+            file.write_text(before)
     # Anybody may send requests, so the log names each fault once.
     assert (cluster.directory / "log" / cluster.name / "system.log").read_text().count(f"no token in {file}") == 2
-    file.write_text(before)
     assert status(api, {}) == (200, "")
 
 

@@ -6,15 +6,12 @@ import json
 from typing import Any
 from urllib.parse import urlencode
 
-import jsonschema
 import pytest
 from support.api_cluster import ApiClient
+from support.described_api import DESCRIBED, OPERATIONS, check_described
 from support.openapi_document import text
 
 from quaestor_actors.cli.api.openapi import DOCUMENT
-
-DESCRIBED: dict[str, Any] = json.loads(DOCUMENT.read_text())
-OPERATIONS = sorted((method, path) for path, methods in DESCRIBED["paths"].items() for method in methods)
 
 VALUES: dict[str, dict[str, Any]] = {
     "/v1/drain": {"select": "Sleeper/1"},
@@ -37,14 +34,7 @@ def expect_described(api: ApiClient, method: str, path: str, values: dict[str, A
     query, body = ("", json.dumps(values)) if method == "post" else (f"?{urlencode(values, doseq=True)}", None)
     with api.opened(method.upper(), f"{path}{query}", body) as answer:
         text, code, media_type = answer.read().decode(), answer.status, answer.headers.get_content_type()
-    described = DESCRIBED["paths"][path][method]["responses"][str(code)]
-    if "$ref" in described:
-        described = DESCRIBED["components"]["responses"][str(code)]
-    schema = described["content"][media_type]["schema"]
-    is_whole = media_type == "application/json"
-    for document in [text] if is_whole else text.splitlines():
-        expected = {**(schema if is_whole else schema["contentSchema"]), "components": DESCRIBED["components"]}
-        jsonschema.Draft202012Validator(expected).validate(json.loads(document))
+    check_described(method, path, code, media_type, text)
     return code
 
 

@@ -119,7 +119,7 @@ def test__member_that_cannot_start__is_a_failure_with_the_reason(cluster: Cluste
     ("name", "select", "status", "error"),
     [
         ("web-team", "Stubborn", 403, "the token web-team is only for Sleeper"),
-        ("web-team", "all", 403, "the token web-team is only for Sleeper"),
+        ("web-team", ["all", "Stubborn/1"], 403, "the token web-team is only for Sleeper"),
         ("grafana", "Sleeper", 403, "the token grafana is only for reading"),
         ("deploy-bot", ["Sleeper/1", "Sleepr/2"], 409, "has no member 'Sleepr/2'; nothing was done"),
         ("deploy-bot", [], 400, 'select is missing: name members or agents, or "all"'),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import zlib
 from base64 import b64encode
@@ -90,16 +91,17 @@ def test__client_that_comes_back__misses_no_line_and_gets_none_twice(cluster: Cl
         assert [next(documents)["text"][:6] for _ in range(2)] == ["line 3", "line 4"]
 
 
-def test__stream__ends_with_its_token(cluster: Cluster, api: ApiClient) -> None:
+@pytest.mark.parametrize("path", ["/v1/events?lines=0&", "/v1/logs?lines=0&", "/v1/overview?"])
+def test__stream__ends_with_its_token(cluster: Cluster, api: ApiClient, path: str) -> None:
     tokens = cluster.directory / "tokens"
-    before = tokens.read_text()
-    with api.opened("GET", "/v1/events?follow=true&lines=0") as response:
-        tokens.write_text(before.replace("deploy-bot-may", "deploy-bot-must"))
+    with api.opened("GET", f"{path}follow=true") as response:
+        assert response.status == 200
+        away = tokens.rename(tokens.with_name("away"))
         try:
-            restart(cluster)
-            assert response.readline() == b""
+            pid = restart(cluster)
+            assert not re.search(rf"\bpid\W+{pid}\b", response.read().decode())
         finally:
-            tokens.write_text(before)
+            away.rename(tokens)
 
 
 def test__without_streams__nothing_is_watched(cluster: Cluster, api: ApiClient) -> None:

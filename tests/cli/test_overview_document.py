@@ -11,7 +11,8 @@ from support.cluster import ROOT
 
 from quaestor_actors.actors.messages.observer import LeaderView, Measurement, Surroundings
 from quaestor_actors.actors.messages.view import AgentView, HostView, LoadView, MemberView, TreeView
-from quaestor_actors.cli.drawing.overview import SeenHost, difference, host_part, of_agents, overview_of
+from quaestor_actors.cli.drawing.overview import SeenHost, difference, host_part, overview_of
+from quaestor_actors.core.operator.limited_answers import AnswerFilter
 
 NOW = 1_800_000_000.0
 SCHEMA = json.loads((ROOT / "docs" / "schemas" / "overview.json").read_text())
@@ -104,7 +105,10 @@ def test__token_for_an_agent__sees_nothing_of_others() -> None:
     group = LeaderView(group="mail", members=("Mailer/1",), leader="Mailer/1", pid=2, since=NOW, why="")
     around = Surroundings(warnings=("Mailer has a fault",), groups=(group,))
     whole = overview(seen("a1", WORKER, FAILED, measurement=measured(1, 1), surroundings=around))
-    found = of_agents(whole, ["worker"])
+    limited = AnswerFilter(["worker"], lambda: frozenset({"Worker", "Mailer"}))
+    found, emptied = limited.apply("overview", [whole, difference(whole, overview(seen("a1")))])
+    assert emptied["members"] == {"Worker/1@a1": None}
+    assert emptied["locations"] == dict.fromkeys(found["locations"])
     assert [list(found[table]) for table in ("members", "usage")] == [["Worker/1@a1"]] * 2
     assert len(found["locations"]) == 1
     assert "Mailer" not in json.dumps(found)

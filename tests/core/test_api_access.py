@@ -7,8 +7,10 @@ import pytest
 from quaestor_actors.core.operator.api_access import (
     ApiToken,
     Permission,
-    allowed_selectors,
+    find_unknown_agents,
     holder_of,
+    may_select,
+    narrow_selectors,
     own_token,
     token_of,
     tokens_in,
@@ -22,6 +24,7 @@ deploy-bot  operate  {SECRET}a
 Grafana Read {SECRET}b
 web-team operate {SECRET}c Worker Prices
 """
+NO_NAMES = ("//", ";", "--", "-Pay", "!Pay", "*", "Pay*", "Pay/1", "Pay,", "Pay#", "(or", "NOT", "except", "a\u200b")
 LIMITED = token_of("web-team", SECRET, Permission.OPERATE, ["Worker", "Prices"])
 
 
@@ -40,7 +43,9 @@ def test__file__is_read_as_people_save_it(encoding: str, line_end: str) -> None:
         (f"bot {SECRET}", "line 2: expected NAME read"),
         (f"bot write {SECRET}", "line 2: expected NAME read"),
         ("bot read 1234", "line 2: the token is shorter than 20 characters"),
-        (f"a read {SECRET}", "line 2: a second token with the name a"),
+        (f"a read {SECRET}", "line 2: a second token with the name of line 1"),
+        *((f"bot read {SECRET} Web {word} Billing", "line 2: expected an agent's name") for word in NO_NAMES),
+        (f"bot read {SECRET} Web {SECRET}/", "line 2: expected an agent's name, found a word of 21 characters; list"),
     ],
 )
 def test__wrong_line__is_named_without_the_token(line: str, why: str) -> None:
@@ -67,22 +72,51 @@ def test__own_token__follows_from_the_cookie_alone() -> None:
 
 
 @pytest.mark.parametrize(
-    ("selectors", "allowed"),
+    ("rest", "agents"),
     [
-        ((), ("Worker", "Prices")),
-        (("worker/2@a3", "Prices"), ("worker/2@a3", "Prices")),
-        (("Worker", "Billing/1"), None),
-        (("all",), None),
-        (("*",), None),
-        (("Worker*",), None),
-        (("Worker@a4",), ("Worker@a4",)),
+        ("Web  # never touch Billing", ("Web",)),
+        ("Web #Billing", ("Web",)),
+        ("# for all", ()),
+        ("Büro c++ my.app_2 Web@2 Notes", ("Büro", "c++", "my.app_2", "Web@2", "Notes")),
     ],
 )
-def test__limited_token__reaches_its_agents_alone(selectors: tuple[str, ...], allowed: tuple[str, ...] | None) -> None:
-    assert allowed_selectors(LIMITED, selectors, ["a3", "a4"]) == allowed
-    assert allowed_selectors(token_of("bot", SECRET, Permission.READ), selectors, ["a3", "a4"]) == selectors
+def test__words_after_a_token__are_agents_until_a_comment(rest: str, agents: tuple[str, ...]) -> None:
+    (token,) = tokens_in(f"team read #{SECRET}#x {rest}".encode())
+    assert token.agents == agents
+    assert holder_of([token], f"#{SECRET}#x") is token
+
+
+def test__agent_that_is_not_configured__is_named_with_a_remedy_but_no_token() -> None:
+    content = f"\nteam read {SECRET} web Wrker all {SECRET}b # Gone".encode()
+    assert find_unknown_agents(content, ["Web", "Worker"]) == [
+        "line 2: 'Wrker' is no agent of this cluster; did you mean Worker?",
+        "line 2: 'all' is no agent of this cluster; for the whole cluster, name no agent",
+        "line 2: a word of 21 characters is no agent of this cluster; remove the word, or begin a comment with #",
+    ]
+
+
+def test__limited_token__may_name_its_agents_alone() -> None:
+    allowed = ["worker/2@a3", "Prices", "Worker/*", "Worker@*", "all", "*@a4"]
+    others = ["Billing/1", "Worker*", "Work", "Worker2", "Worker/Billing", "Worker/../Billing/1", "agent/Billing", ""]
+    assert [each for each in allowed + others if may_select(LIMITED, each, ["a3", "a4"], may_be_all=True)] == allowed
+    assert not may_select(LIMITED, "all", [""], may_be_all=False)
 
 
 def test__name_with_an_at_sign__is_another_agent_on_one_machine() -> None:
-    assert allowed_selectors(LIMITED, ["Worker@a4"], [""]) is None
-    assert allowed_selectors(LIMITED, ["Worker@a4/1"], [""]) is None
+    assert not any(may_select(LIMITED, each, [""], may_be_all=True) for each in ("Worker@a4", "Worker@a4/1"))
+
+
+@pytest.mark.parametrize(
+    ("selectors", "narrowed"),
+    [
+        ((), ("Worker@*", "all/*@*", "Billing@a3@*")),
+        (("ALL", "Worker/1"), ("Worker@*", "all/*@*", "Billing@a3@*", "Worker/1")),
+        (("*@A4",), ("Worker@a4",)),
+    ],
+)
+def test__all__means_the_agents_of_a_limited_token(selectors: tuple[str, ...], narrowed: tuple[str, ...]) -> None:
+    agents = {None: ["Billing", "Worker", "Worker2", "all", "Billing@a3"], "a4": ["Billing", "Worker"]}
+    token = token_of("team", SECRET, Permission.OPERATE, ["worker", "Absent", "all", "Billing@a3"])
+    assert narrow_selectors(token, selectors, ["a3", "a4"], agents.__getitem__) == narrowed
+    unlimited = token_of("bot", SECRET, Permission.READ)
+    assert narrow_selectors(unlimited, selectors, ["a3", "a4"], agents.__getitem__) == selectors

@@ -7,8 +7,44 @@ from mutants.planting import Fault
 _SHARED = ("tests/api/test_shared_answers.py",)
 _DOCUMENTS = ("tests/api/test_reading.py",)
 _DESCRIPTION = ("tests/api/test_openapi.py",)
+_RIGHTS = ("tests/api/test_rights.py",)
 
 FAULTS_OF_THE_API = (
+    Fault(
+        name="api: a removed or broken tokens file leaves its tokens valid",
+        file="cli/api/server.py",
+        old="self._read_as, self._tokens = signature, ()",
+        new="self._read_as = signature",
+        tests=("tests/api/test_guards.py",),
+    ),
+    Fault(
+        name="api: a limited token gets errors as they are",
+        file="cli/api/app.py",
+        old='return await limit_answer(asked, "error", _describe_failure(error))',
+        new="return _describe_failure(error)",
+        tests=_RIGHTS,
+    ),
+    Fault(
+        name="api: a limited token gets streams as they are",
+        file="cli/api/rights.py",
+        old="return Stream(_limit_pieces(limited, schema, answer.pieces))",
+        new="return answer",
+        tests=_RIGHTS,
+    ),
+    Fault(
+        name="api: with `all`, a limited token commands every agent",
+        file="cli/api/app.py",
+        old="asked = replace(asked, selectors=await run_in_threadpool(select_running, asked))",
+        new="pass",
+        tests=_RIGHTS,
+    ),
+    Fault(
+        name="api: new lines of a stream show secrets",
+        file="cli/api/streams.py",
+        old='"".join, _pieces(mask.apply(found)))',
+        new='"".join, _pieces(found))',
+        tests=("tests/api/test_masked_logs.py",),
+    ),
     Fault(
         name="api: a client gets an answer that was begun before it asked",
         file="cli/api/documents.py",
@@ -25,15 +61,15 @@ FAULTS_OF_THE_API = (
     Fault(
         name="api: clients with different questions share an answer",
         file="cli/api/documents.py",
-        old="question = (asked.selectors, *asked.values.items())",
+        old="question = (asked.selectors, asked.token.agents, *asked.values.items())",
         new="question = tuple(asked.values.items())",
         tests=_SHARED,
     ),
     Fault(
         name="api: what a document lacks is in the log alone",
         file="cli/api/documents.py",
-        old="            return bytes(json_response(document, remarks=remarks).body)",
-        new="            return bytes(json_response(document).body)",
+        old="            return json_response(document, remarks=remarks)",
+        new="            return json_response(document)",
         tests=_SHARED,
     ),
     Fault(

@@ -30,6 +30,8 @@ class StartHosts:
     hosts: tuple[HostSpec, ...]
     own: str
     """The name of this host."""
+    directory: Path
+    """The cluster's runtime directory."""
     log_directory: Path
 
 

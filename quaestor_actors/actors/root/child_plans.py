@@ -334,6 +334,7 @@ class ChildPlans:
                 identity=self._identity(HOSTS, incarnation),
                 hosts=self.spec.hosts,
                 own=self.spec.host,
+                directory=self._start.state_directory.parent,
                 log_directory=self._start.log_directory,
             )
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from inspect import iscoroutinefunction
 from typing import Any, NoReturn
@@ -22,14 +23,16 @@ from quaestor_actors.cli.api.documents import json_response
 from quaestor_actors.cli.api.guards import Guard, token_of_request
 from quaestor_actors.cli.api.openapi import OPERATIONS as DESCRIPTION
 from quaestor_actors.cli.api.operating import OPERATIONS as OPERATING
-from quaestor_actors.cli.api.operations import Asked, Operation, text
+from quaestor_actors.cli.api.operations import Asked, Operation, Stream, text
 from quaestor_actors.cli.api.overview import OPERATIONS as OVERVIEW
 from quaestor_actors.cli.api.page import page_routes
 from quaestor_actors.cli.api.reading import OPERATIONS as READING
+from quaestor_actors.cli.api.rights import check_request, limit_answer, select_running
 from quaestor_actors.cli.api.streams import OPERATIONS as STREAMS
+from quaestor_actors.cli.api.streams import send_stream
 from quaestor_actors.cli.remarks import collected_remarks
 from quaestor_actors.core.hosts.near_names import nearest
-from quaestor_actors.core.operator.api_access import ApiToken, Permission, allowed_selectors
+from quaestor_actors.core.operator.api_access import ApiToken, Permission
 from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError, QuaestorError
 
 OPERATIONS: tuple[Operation, ...] = (*READING, *OPERATING, *STREAMS, *OVERVIEW, *DESCRIPTION)
@@ -54,7 +57,6 @@ def application(start: StartApi, *, tokens: Tokens, names: Sequence[str]) -> Sta
         middleware=[Middleware(Guard, names=names)],
         exception_handlers={
             HTTPException: _refused,
-            QuaestorError: _failed,
             ClientDisconnect: _left,
             Exception: _crashed,
         },
@@ -62,11 +64,14 @@ def application(start: StartApi, *, tokens: Tokens, names: Sequence[str]) -> Sta
 
 
 async def _answer(operation: Operation, start: StartApi, tokens: Tokens, request: Request) -> Response:
+    """Answer a request. Every document, error and stream of an operation passes `limit_answer` here."""
     token = token_of_request(request, tokens())
     if operation.permission is Permission.OPERATE and token.permission is not Permission.OPERATE:
         raise HTTPException(403, f"the token {token.name} is only for reading")
     given = await _given(request)
-    selectors = _selectors(operation, token, given, start.hosts)
+    selectors = _selectors(operation, given)
+    agents = [str(each) for each in given.get("agent", [])] if operation.names_agent else []
+    check_request(operation, token, [*selectors, *agents], start.hosts)
     asked = Asked(
         directory=start.directory,
         hosts=start.hosts,
@@ -77,29 +82,33 @@ async def _answer(operation: Operation, start: StartApi, tokens: Tokens, request
         is_valid=lambda: token in tokens(),
         is_gone=request.is_disconnected,
     )
+    try:
+        found = await _perform(operation, asked)
+        shown = found if operation.is_for_all else await limit_answer(asked, operation.schema, found)
+        return await send_stream(asked, shown) if isinstance(shown, Stream) else shown
+    except (HTTPException, QuaestorError) as error:
+        return await limit_answer(asked, "error", _describe_failure(error))
+
+
+async def _perform(operation: Operation, asked: Asked) -> Response | Stream:
+    if asked.token.agents and operation.permission is Permission.OPERATE and operation.has_selectors:
+        asked = replace(asked, selectors=await run_in_threadpool(select_running, asked))
     with collected_remarks() as remarks:
         if iscoroutinefunction(operation.answer):
             found = await operation.answer(asked)
         else:
             found = await run_in_threadpool(operation.answer, asked)
-    return found if isinstance(found, Response) else json_response(found, remarks=remarks)
+    return found if isinstance(found, Response | Stream) else json_response(found, remarks=remarks)
 
 
-def _selectors(
-    operation: Operation, token: ApiToken, given: dict[str, list[Any]], hosts: Sequence[str]
-) -> tuple[str, ...]:
-    """Take the members that a request is about out of its values; refuse those that its token does not allow."""
+def _selectors(operation: Operation, given: dict[str, list[Any]]) -> tuple[str, ...]:
+    """Take the members that a request is about out of its values."""
     named = _read("select", text, given.pop("select", []))
     if named and not operation.has_selectors:
         raise HTTPException(400, "this request is not about members: leave out select")
     if operation.needs_selectors and not named:
         raise HTTPException(400, 'select is missing: name members or agents, or "all"')
-    of_agent = [str(each) for each in given.get("agent", [])] if operation.names_agent else []
-    is_limited_here = operation.has_selectors or operation.is_for_all or of_agent or not token.agents
-    selectors = allowed_selectors(token, of_agent or named, hosts) if is_limited_here else None
-    if selectors is None:
-        raise HTTPException(403, f"the token {token.name} is only for {', '.join(token.agents)}")
-    return selectors
+    return tuple(named)
 
 
 async def _given(request: Request) -> dict[str, list[Any]]:
@@ -158,11 +167,12 @@ async def _elsewhere(scope: Scope, _receive: Receive, _send: Send) -> NoReturn:
 
 
 async def _refused(_request: Request, error: Exception) -> Response:
-    assert isinstance(error, HTTPException)  # noqa: S101 - Starlette's types do not say it
-    return json_response({"error": error.detail}, error.status_code, error.headers)
+    return _describe_failure(error)
 
 
-async def _failed(_request: Request, error: Exception) -> Response:
+def _describe_failure(error: Exception) -> Response:
+    if isinstance(error, HTTPException):
+        return json_response({"error": error.detail}, error.status_code, error.headers)
     # Programs such as curl repeat a request after most codes above 499. A second restart would restart again.
     status = (
         409 if isinstance(error, ConflictError | ConfigError) else 503 if isinstance(error, NotRunningError) else 500

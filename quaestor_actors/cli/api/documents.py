@@ -15,6 +15,16 @@ from quaestor_actors.cli.api.operations import JSON, Asked
 from quaestor_actors.cli.remarks import collected_remarks
 
 
+class DocumentResponse(Response):
+    """An answer that keeps its document, so that the rights of a token can be applied to it."""
+
+    def __init__(self, document: Mapping[str, Any], status: int, headers: Mapping[str, str] | None) -> None:
+        """Encode the document."""
+        # With an indentation, Python's own encoder would write it, which takes four times as long.
+        super().__init__(json.dumps(document, separators=(",", ":")) + "\n", status, headers, media_type=JSON)
+        self.document = document
+
+
 def json_response(
     document: Mapping[str, Any],
     status: int = 200,
@@ -23,9 +33,7 @@ def json_response(
     remarks: Sequence[str] = (),
 ) -> Response:
     """Return a document as an answer, with the remarks that a command would print beside it."""
-    # With an indentation, Python's own encoder would write it, which takes four times as long.
-    text = json.dumps({**document, "remarks": remarks} if remarks else document, separators=(",", ":"))
-    return Response(f"{text}\n", status, headers, media_type=JSON)
+    return DocumentResponse({**document, "remarks": remarks} if remarks else document, status, headers)
 
 
 def shared(answer: Callable[[Asked], Mapping[str, Any]]) -> Callable[[Asked], Awaitable[Response]]:
@@ -37,21 +45,21 @@ def shared(answer: Callable[[Asked], Mapping[str, Any]]) -> Callable[[Asked], Aw
     Args:
         answer: returns the document for a request; it may block.
     """
-    awaited: dict[Hashable, asyncio.Future[bytes]] = {}
+    awaited: dict[Hashable, asyncio.Future[Response]] = {}
     """Answers that have not been begun, by the question."""
     turns: WeakValueDictionary[Hashable, asyncio.Lock] = WeakValueDictionary()
 
-    async def make(asked: Asked, question: Hashable) -> bytes:
+    async def make(asked: Asked, question: Hashable) -> Response:
         async with turns.setdefault(question, asyncio.Lock()):
             del awaited[question]
             with collected_remarks() as remarks:
                 document = await run_in_threadpool(answer, asked)
-            return bytes(json_response(document, remarks=remarks).body)
+            return json_response(document, remarks=remarks)
 
     async def answer_once(asked: Asked) -> Response:
-        question = (asked.selectors, *asked.values.items())
+        question = (asked.selectors, asked.token.agents, *asked.values.items())
         if question not in awaited:
             awaited[question] = asyncio.ensure_future(make(asked, question))
-        return Response(await awaited[question], media_type=JSON)
+        return await awaited[question]
 
     return answer_once

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -38,7 +38,7 @@ class Asked:
     """The names of the cluster's hosts; one empty name on one machine."""
     token: ApiToken
     selectors: tuple[str, ...]
-    """The members or agents that it is about; none: all. A client whose token is limited never asks for others."""
+    """The members or agents that it is about; none: all. For a limited token, `cli.api.rights` narrows a change."""
     values: Mapping[str, Any]
     """Those of all other parameters, by name."""
     headers: Mapping[str, str]
@@ -49,6 +49,24 @@ class Asked:
     """Returns whether the client has closed its connection."""
 
 
+@dataclass(frozen=True, slots=True)
+class Place:
+    """The end of a message. A client that comes back with this text gets what follows."""
+
+    text: str
+
+
+Piece = str | Place
+"""Lines of JSON, or the end of the message that they make up; an empty text if there is nothing new."""
+
+
+@dataclass(frozen=True, slots=True)
+class Stream:
+    """An answer that is sent piece by piece."""
+
+    pieces: AsyncGenerator[Piece, None]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Operation:
     """One kind of request."""
@@ -57,26 +75,29 @@ class Operation:
     path: str
     summary: str
     answer: Callable[[Asked], Any]
-    """Returns the document, or a response of Starlette. A QuaestorError becomes an answer with its text.
+    """Returns the document, a result of `json_response`, or a `Stream`. A QuaestorError becomes an error answer.
 
     A plain function runs on a thread of its own, so it may block; a coroutine function runs on the server's loop.
     """
     permission: Permission = Permission.READ
     has_selectors: bool = False
-    """It is about members or agents, which the client names with `select`. Only then may a limited token use it."""
+    """It is about members or agents, which the client names with `select`."""
     needs_selectors: bool = False
     """The client must name them, so that an empty request does not stop everything."""
     names_agent: bool = False
-    """Its parameter `agent` names the one agent that it is about. A limited token may use it for its own agents."""
+    """Its parameter `agent` names the one agent that it is about."""
     parameters: Sequence[Parameter] = ()
     schema: str = ""
-    """The file in docs/schemas that describes the document, without its ending."""
+    """The file in docs/schemas that describes the document, without its ending.
+
+    A limited token may use the operation only if `core.operator.limited_answers` has a rule for that schema.
+    """
     media_types: Sequence[str] = (JSON,)
     """Those of its answers. All others than JSON are streams: the schema describes each of their lines."""
     statuses: Sequence[tuple[int, str]] = ((200, "The document."),)
     """The HTTP status codes of answers with a document, and their meanings; those of errors are the same everywhere."""
     is_for_all: bool = False
-    """It shows nothing of other agents than those of the token, so a limited token may use it, too."""
+    """Its answer is the same in every cluster, so a limited token gets it as it is."""
 
 
 def text(value: Any) -> str:

@@ -13,9 +13,9 @@ from starlette.exceptions import HTTPException
 
 from quaestor_actors.adapters.records.usage_ring import SPAN_S, STEP_S
 from quaestor_actors.cli.api.documents import shared
-from quaestor_actors.cli.api.operations import JSON, Asked, Operation
+from quaestor_actors.cli.api.operations import JSON, Asked, Operation, Piece, Place, Stream
 from quaestor_actors.cli.api.overview_feed import OverviewFeed, Snapshot
-from quaestor_actors.cli.api.streams import FOLLOW, STREAM_TYPES, Piece, Place, stream
+from quaestor_actors.cli.api.streams import FOLLOW, STREAM_TYPES
 from quaestor_actors.cli.asking.hosts import THIS_HOST, own_host
 from quaestor_actors.cli.asking.observations import ask_usage
 from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION
@@ -32,14 +32,14 @@ def _feed(directory: Path, hosts: tuple[str, ...]) -> OverviewFeed:
 async def overview(asked: Asked) -> Any:
     """Return the whole cluster, or also send its changes as they come."""
     if asked.values["follow"]:
-        return await stream(asked, _followed(asked))
+        return Stream(_followed(asked))
     feed = _feed(asked.directory, asked.hosts)
     async with feed.joined():
         return _whole(asked, await feed.after(None))
 
 
 async def _followed(asked: Asked) -> AsyncGenerator[Piece, None]:
-    feed, agents = _feed(asked.directory, asked.hosts), asked.token.agents
+    feed = _feed(asked.directory, asked.hosts)
     async with feed.joined():
         known = await feed.after(None)
         text = json.dumps(_whole(asked, known), separators=(",", ":"))
@@ -49,7 +49,7 @@ async def _followed(asked: Asked) -> AsyncGenerator[Piece, None]:
             yield Place("")
             # A slow client holds one snapshot, and gets all changes since then together.
             before, known = known, await feed.after(known)
-            text = known.of(agents).since(before.of(agents), _head(is_whole=False))
+            text = known.since(before, _head(is_whole=False))
 
 
 def _head(*, is_whole: bool) -> dict[str, Any]:
@@ -65,7 +65,7 @@ def _whole(asked: Asked, snapshot: Snapshot) -> dict[str, Any]:
         "cluster": asked.directory.name,
         "host": own_host(asked.directory),
         "token": {"name": token.name, "permission": token.permission.value, "agents": list(token.agents)},
-        **snapshot.of(token.agents).document,
+        **snapshot.document,
     }
 
 
@@ -98,7 +98,6 @@ OPERATIONS = (
         parameters=(FOLLOW,),
         schema="overview",
         media_types=(JSON, *STREAM_TYPES),
-        is_for_all=True,
     ),
     Operation(
         method="GET",

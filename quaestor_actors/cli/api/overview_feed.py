@@ -19,7 +19,6 @@ from quaestor_actors.cli.drawing.overview import (
     difference,
     has_same_state,
     host_part,
-    of_agents,
     overview_of,
 )
 
@@ -32,20 +31,13 @@ _numbers = count()
 
 
 class Snapshot:
-    """The overview at one moment. Clients share the work of cutting and encoding it."""
+    """The overview at one moment. Clients share the work of encoding it."""
 
     def __init__(self, document: Document) -> None:
         """Take the document, which nothing changes afterwards."""
         self.document = document
         self._number = next(_numbers)
-        self._limited: dict[tuple[str, ...], Snapshot] = {}
         self._differences: dict[int, str] = {}
-
-    def of(self, agents: tuple[str, ...]) -> Snapshot:
-        """Return the part about these agents; without agents all of it."""
-        if agents and agents not in self._limited:
-            self._limited[agents] = Snapshot(of_agents(self.document, agents))
-        return self._limited[agents] if agents else self
 
     def since(self, before: Snapshot, head: Document) -> str:
         """Return the difference to an earlier snapshot as JSON, after the fields of `head`."""

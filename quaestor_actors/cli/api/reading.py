@@ -8,6 +8,7 @@ from typing import Any
 from quaestor_actors.cli.api.documents import shared
 from quaestor_actors.cli.api.operations import Asked, Operation, Parameter, text, truth
 from quaestor_actors.cli.api.own_process import document_of_command
+from quaestor_actors.cli.api.rights import select_running
 from quaestor_actors.cli.asking.history import history_in
 from quaestor_actors.cli.asking.hosts import fetch_status_in
 from quaestor_actors.cli.asking.records import logs_in
@@ -38,13 +39,14 @@ def top(asked: Asked) -> Mapping[str, Any]:
 
 def explain(asked: Asked) -> Mapping[str, Any]:
     """Return why something is in its state. Further explanations are in the first one."""
-    subjects = asked.selectors
+    subjects = select_running(asked)
     if not subjects:
         found = troubles(fetch_status_in(asked.directory))
         if not found:
             raise ConflictError("no member fails; name one with select, such as Worker/2")
         subjects = found[0].members[:1]
-    first, *others = [document_of(explain_list(asked.directory, each)) for each in subjects]
+    has_groups = not asked.token.agents
+    first, *others = [document_of(explain_list(asked.directory, each, has_groups=has_groups)) for each in subjects]
     return {**first, "others": others} if others else first
 
 

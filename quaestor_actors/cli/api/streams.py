@@ -8,9 +8,8 @@ import logging
 import time
 import zlib
 from base64 import b64decode, b64encode
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
@@ -23,8 +22,10 @@ from starlette.responses import Response, StreamingResponse
 from quaestor_actors.adapters.output.changed_files import ChangedFiles, FileChanges
 from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.cli.api.followers import PAUSE_S, EventFeed, OutputElsewhere, events_in
-from quaestor_actors.cli.api.operations import JSON, Asked, Operation, Parameter, truth
+from quaestor_actors.cli.api.masked_output import OutputMask
+from quaestor_actors.cli.api.operations import JSON, Asked, Operation, Parameter, Piece, Place, Stream, truth
 from quaestor_actors.cli.api.received_events import ReceivedEvents, received_events
+from quaestor_actors.cli.api.rights import select_recorded
 from quaestor_actors.cli.asking.events_of_hosts import EVENTS, EventsOfHosts
 from quaestor_actors.cli.asking.output_of_hosts import FEW_LINES, LINES, Lines, OutputOfHosts, documents, usual_count
 from quaestor_actors.cli.asking.records import POLL_S, logs_in, records_in
@@ -56,17 +57,6 @@ T = TypeVar("T")
 _log = logging.getLogger("api")
 
 
-@dataclass(frozen=True, slots=True)
-class Place:
-    """The end of a message. A client that comes back with this text gets what follows."""
-
-    text: str
-
-
-Piece = str | Place
-"""Lines of JSON, or the end of the message that they make up; an empty text if there is nothing new."""
-
-
 @cache
 def _changes() -> FileChanges:
     return FileChanges()
@@ -93,8 +83,8 @@ async def events(asked: Asked) -> Any:
     count = min(count, MOST_EVENTS)
     if asked.values["follow"]:
         known = _place(asked, received_events)
-        return await stream(asked, _followed_events(asked, period, count, known))
-    source = await run_in_threadpool(events_in, asked.directory, asked.selectors)
+        return Stream(_followed_events(asked, period, count, known))
+    source = await run_in_threadpool(_open_events, asked)
     found = await run_in_threadpool(_newest, source, period, count)
     return document_of(host_events_listing(found, cluster=asked.directory.name))
 
@@ -105,7 +95,7 @@ async def _followed_events(
     cluster = asked.directory.name
     feed = _feed(asked.directory)
     async with feed.joined():
-        source = await run_in_threadpool(events_in, asked.directory, asked.selectors)
+        source = await run_in_threadpool(_open_events, asked)
         while True:
             number = feed.end
             if received is None:
@@ -126,6 +116,10 @@ async def _followed_events(
                     yield Place(received.text())
                 else:
                     yield ""
+
+
+def _open_events(asked: Asked) -> EventsOfHosts:
+    return events_in(asked.directory, select_recorded(asked))
 
 
 def _newest(source: EventsOfHosts, period: Period, count: int) -> list[HostEvent]:
@@ -154,17 +148,22 @@ def _event_lines(found: Iterable[HostEvent], cluster: str, remarks: Iterable[str
 # Output
 
 
-async def logs(asked: Asked) -> Response:
+def logs(asked: Asked) -> Stream:
     """Send the output of members: the last lines, or also those that come."""
     period, count = _period(asked), asked.values["lines"]
+    selectors = select_recorded(asked)
     if count is None:
-        count = usual_count(asked.selectors, period)
+        count = usual_count(selectors, period)
     known = _place(asked, _positions) if asked.values["follow"] else None
-    return await stream(asked, _output(asked, period, count, known))
+    return Stream(_output(asked, selectors, period, count, known))
 
 
 async def _output(
-    asked: Asked, period: Period, count: int | None, known: Mapping[str, OutputPosition] | None
+    asked: Asked,
+    selectors: Sequence[str],
+    period: Period,
+    count: int | None,
+    known: Mapping[str, OutputPosition] | None,
 ) -> AsyncGenerator[Piece, None]:
     is_followed = asked.values["follow"]
 
@@ -172,21 +171,28 @@ async def _output(
         records = records_in(asked.directory)
         with collected_remarks() as remarks:
             output = OutputOfHosts(
-                logs_in(asked.directory), records, asked.selectors, count=count, period=period, positions=known
+                logs_in(asked.directory),
+                records,
+                selectors,
+                count=count,
+                period=period,
+                positions=known,
+                optional={*selectors} - {*asked.selectors},
             )
             found = output.newest(has_times=True, is_followed=is_followed, longest_line=LONGEST_LINE)
             return output, found, remarks
 
     output, found, remarks = await run_in_threadpool(newest)
+    mask = OutputMask(asked.directory, longest_line=LONGEST_LINE, is_followed=is_followed)
     yield _remark_lines(remarks)
-    async for text in iterate_in_threadpool(_pieces(found)):
+    async for text in iterate_in_threadpool(_pieces(mask.apply(found))):
         yield text
     if not is_followed:
         return
     yield Place(_text_of(output.positions()))
     files = ChangedFiles(_changes(), output.own.values())
     try:
-        async for text in _added_output(output, files, _elsewhere(asked.directory)):
+        async for text in _added_output(output, files, _elsewhere(asked.directory), mask):
             yield text
             if text:
                 yield Place(_text_of(output.positions()))
@@ -194,7 +200,9 @@ async def _output(
         files.close()
 
 
-async def _added_output(output: OutputOfHosts, files: ChangedFiles, others: OutputElsewhere) -> AsyncIterator[str]:
+async def _added_output(
+    output: OutputOfHosts, files: ChangedFiles, others: OutputElsewhere, mask: OutputMask
+) -> AsyncIterator[str]:
     members = {path: member for member, path in output.own.items()}
     answer: asyncio.Task[Any] | None = None
     try:
@@ -210,7 +218,9 @@ async def _added_output(output: OutputOfHosts, files: ChangedFiles, others: Outp
                 if answer is not None and answer.done():
                     found += output.taken(answer.result())
                     answer = None
-            yield _remark_lines(remarks) + "".join(_pieces(found))
+            # Masking many lines would hold up all other clients.
+            lines = await run_in_threadpool("".join, _pieces(mask.apply(found))) if found else ""
+            yield _remark_lines(remarks) + lines
             await asyncio.sleep(0.0 if output.behind else PAUSE_S)
     finally:
         if answer is not None:
@@ -286,16 +296,16 @@ def _place(asked: Asked, read: Callable[[str], T]) -> T | None:
         raise HTTPException(400, f"Last-Event-ID: {error}") from error
 
 
-async def stream(asked: Asked, pieces: AsyncGenerator[Piece, None]) -> Response:
+async def send_stream(asked: Asked, stream: Stream) -> Response:
     """Send a stream in the form that the client wants.
 
     Raises:
         QuaestorError: it cannot even begin.
     """
     # An error after the first piece can only end the stream.
-    first = await anext(pieces)
+    first = await anext(stream.pieces)
     is_for_browser = asked.values["follow"] and _BROWSERS in asked.headers.get("Accept", "")
-    body = _sent(asked, first, pieces, is_for_browser=is_for_browser)
+    body = _sent(asked, first, stream.pieces, is_for_browser=is_for_browser)
     return StreamingResponse(body, media_type=_BROWSERS if is_for_browser else _PROGRAMS, headers=_HEADERS)
 
 

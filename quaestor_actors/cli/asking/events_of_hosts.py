@@ -48,8 +48,7 @@ class EventsOfHosts:
         self._rings = None if logs is None else ClusterEvents(logs)
         self._groups = GroupEvents()
         self._records = records
-        rings = () if logs is None else logs.glob("*.events")
-        self._agents = sorted(each.stem for each in rings if each.stem not in _OF_NO_AGENT)
+        self._agents = [] if logs is None else agents_with_events(logs)
         self._selectors = {host: self._named(names) for host, names in records.by_host(selectors).items()}
         self._answered_at: dict[str, float] = {}
         """The time of the last request that each host has answered, in monotonic seconds."""
@@ -154,6 +153,11 @@ class EventsOfHosts:
         if self._groups.path in among or not among:
             found += self._groups.added(selectors, since=since, until=until, count=count)
         return [HostEvent(host=own, event=event) for event in found]
+
+
+def agents_with_events(logs: Path) -> list[str]:
+    """Return the agents that have ever recorded an event in a log directory."""
+    return sorted(each.stem for each in logs.glob("*.events") if each.stem not in _OF_NO_AGENT)
 
 
 def _events_in(answers: Mapping[str, EventsReply]) -> list[HostEvent]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 import json
 import resource
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import groupby
@@ -66,6 +66,7 @@ class OutputOfHosts:
         count: int | None = None,
         period: Period = ALWAYS,
         positions: Mapping[str, OutputPosition] | None = None,
+        optional: Collection[str] = (),
     ) -> None:
         """Find the files of this host, and ask the others for their lines.
 
@@ -76,6 +77,7 @@ class OutputOfHosts:
             count: the greatest number of lines of each member; None: all of this host, and as many as each other sends.
             period: of the lines.
             positions: what `positions` returned to another reader, which this one replaces.
+            optional: those of the selectors that need not name a member.
 
         Raises:
             ConflictError: a selector names no member that has ever written anything.
@@ -90,7 +92,7 @@ class OutputOfHosts:
             known.get(host or records.own, {})[member] = position
         by_host = records.by_host(asked)
         replies = records.ask_output(by_host, count=count, period=period, positions=known)
-        self.own = _own_files(logs, records, asked, replies)
+        self.own = _own_files(logs, records, asked, replies, optional)
         """The files of the members on this host."""
         records.report_silent(by_host, replies)
         self._others = {host: _outputs(host, reply) for host, reply in replies.items()}
@@ -247,7 +249,11 @@ def _outputs(host: str, reply: OutputReply) -> dict[str, MemberOutput]:
 
 
 def _own_files(
-    directory: Path, records: HostRecords, selectors: Sequence[str], replies: Mapping[str, OutputReply]
+    directory: Path,
+    records: HostRecords,
+    selectors: Sequence[str],
+    replies: Mapping[str, OutputReply],
+    optional: Collection[str],
 ) -> dict[str, Path]:
     """Return the files of members on this host by the members' names.
 
@@ -257,11 +263,11 @@ def _own_files(
     files = log_paths(directory)
     chosen = choose(records.by_host(selectors).get(records.own, ()), files)
     if not records.has_others:
-        if chosen.unknown:
+        if missing := [each for each in chosen.unknown if each not in optional]:
             if not files:
                 raise ConflictError(f"no member has written anything in {directory}")
-            names = listed([repr(each) for each in chosen.unknown])
-            near = instead_of(chosen.unknown[0], files)
+            names = listed([repr(each) for each in missing])
+            near = instead_of(missing[0], files)
             raise ConflictError(f"the cluster {directory.name!r} has no output of {names}. {near}")
         return {member: files[member] for member in chosen.members}
     unknown = {records.own: chosen.unknown} | {host: reply.unknown for host, reply in replies.items()}
@@ -269,7 +275,7 @@ def _own_files(
         name, where = split(text, records.names)
         asked = [host for host in records.names if where in {None, host}]
         # A host that does not answer may have such a member.
-        if all(name in unknown.get(host, ()) for host in asked):
+        if text not in optional and all(name in unknown.get(host, ()) for host in asked):
             raise ConflictError(f"no member {text!r} has written anything on {', '.join(asked)}")
     return {on_host(member, records.own): files[member] for member in chosen.members}
 

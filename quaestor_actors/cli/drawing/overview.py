@@ -103,20 +103,6 @@ def overview_of(parts: Sequence[HostPart]) -> Document:
     }
 
 
-def of_agents(overview: Document, agents: Sequence[str]) -> Document:
-    """Return the part of an overview that a token for some agents may see."""
-    names = {agent.lower() for agent in agents}
-    members = {key: each for key, each in overview["members"].items() if each["agent"].lower() in names}
-    return {
-        "hosts": [{**each, "change": None} for each in overview["hosts"]],
-        "problems": [each for each in overview["problems"] if each["is_host"] or members.keys() & each["members"]],
-        "groups": [],
-        "members": members,
-        "usage": {key: each for key, each in overview["usage"].items() if key in members},
-        "locations": {key: each for key, each in overview["locations"].items() if each["member"] in members},
-    }
-
-
 def difference(before: Document, after: Document) -> Document:
     """Return the parts that have changed. Of a table it has the changed entries, and None for each removed one."""
     found = {name: part for name, part in after.items() if name not in TABLES and part != before[name]}
