@@ -45,7 +45,7 @@ FLOATS = {"floating": Floating(agent="Backup", count=1), "numbers": ()}
 RECORD_KEY = cluster_keys.record_key("hello", Slot("Backup", 1))
 
 
-def job(schedule="*/5 * * * *", *, of_agent=None, **rules):
+def job(schedule="*/5 * * * *", *, of_agent=None, time_zone="UTC", **rules):
     """Return a job. The clock begins at 22:13:20, so its first time comes after 100 s."""
     return agent(
         "Backup",
@@ -54,7 +54,7 @@ def job(schedule="*/5 * * * *", *, of_agent=None, **rules):
         service_names=(),
         probe=ProbeSpec(kind=ProbeKind.NONE),
         restart=RestartSpec(type=RestartType.TEMPORARY),
-        job=JobSpec(schedule=schedule, time_zone="UTC", **rules),
+        job=JobSpec(schedule=schedule, time_zone=time_zone, **rules),
         **(of_agent or {}),
     )
 
@@ -290,6 +290,14 @@ def test__changed_job__lets_its_run_go_on_and_misses_nothing(start):
     assert tree.shown(JOB).job.schedule == "*/5 * * * *"
 
 
+def test__changed_time_zone__is_a_new_schedule_that_has_missed_nothing(start):
+    tree = start(job("15 23 * * *"))
+    tree.pass_time(200)
+    tree.reload(replace(tree.spec, agents=(job("15 23 * * *", time_zone="Europe/Berlin"),)))
+    tree.pass_time(1)
+    assert (outcomes(tree), tree.shown(JOB).reason) == ([], "next run at 2023-11-15 23:15 CET")
+
+
 def test__service_that_becomes_a_job__stops_its_members(start):
     tree = start(agent("Backup"))
     tree.reload(replace(tree.spec, agents=(job(),)))
@@ -379,6 +387,18 @@ def test__floating_job__starts_no_run_that_the_store_does_not_have(start):
     tree.processes.send(tree.process_of_actor("coordinator"), signal.SIGCONT)
     tree.pass_time(1)
     assert (len(tree.spawned), stored(tree).running.number) == (1, 1)
+
+
+def test__floating_job__starts_no_run_while_the_store_has_only_the_previous_one(start):
+    tree = start(job(OFTEN, of_agent=FLOATS), **ON_HOSTS)
+    tree.pass_time(19)
+    tree.hang(tree.process_of_actor("coordinator"))
+    finish(tree)
+    tree.pass_time(3)
+    assert (len(tree.spawned), stored(tree).running.number) == (1, 1)
+    tree.processes.send(tree.process_of_actor("coordinator"), signal.SIGCONT)
+    tree.pass_time(1)
+    assert (len(tree.spawned), stored(tree).running.number) == (2, 2)
 
 
 def test__lost_lease__kills_the_run_and_does_not_repeat_it(start):

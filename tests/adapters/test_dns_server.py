@@ -199,6 +199,7 @@ def test__host_is_not_of_this_machine__the_error_says_so(host: str, reason: str)
 
 def test__too_many_connections__further_ones_are_closed(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "CONNECTIONS", 1)
+    monkeypatch.setattr(server, "IDLE_S", 10 * DEADLINE_S)
     asked = start()
     question = dns.message.make_query("quaestor", "SOA")
     with socket.create_connection(("127.0.0.1", asked.port), DEADLINE_S) as first:
@@ -208,6 +209,9 @@ def test__too_many_connections__further_ones_are_closed(start: Start, monkeypatc
             assert second.recv(1) == b""
         dns.query.send_tcp(first, question)
         assert question.is_response(dns.query.receive_tcp(first)[0])
+        first.shutdown(socket.SHUT_WR)
+        assert first.recv(1) == b""
+    assert dns.query.tcp(question, "127.0.0.1", port=asked.port, timeout=DEADLINE_S).answer, "none is open any more"
 
 
 def test__an_idle_connection__is_closed(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -112,6 +112,14 @@ def test__member_ends_during_the_trial__starts_with_the_last_good_specification(
     assert story.member().incarnation == 3, "the successor has the number 2"
 
 
+def test__crash_from_before_the_change__does_not_stop_it() -> None:
+    story = Story(ONE_BY_ONE).exited().serving(1)
+    assert story.member().cause == "exited"
+    change = MembersReconfigured(configured=by_name("new", 1), change=1, former=dict(story.group.configured))
+    story.feed(change, after_s=1.0).exited().serving(1).time(5.0)
+    assert (story.group.trial.stopped, story.group.trial.is_proven, story.member().fingerprint) == ("", True, "new")
+
+
 def test__without_a_successor__the_member_ends_first_and_gets_its_former_specification_back() -> None:
     story = Change(ONE_BY_ONE, members=2)
     assert (story.with_new, story.states) == (["W/1"], [MemberState.STOPPING, MemberState.SERVING])

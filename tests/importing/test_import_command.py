@@ -6,6 +6,7 @@ import json
 import os
 import shlex
 import stat
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -60,17 +61,25 @@ def test_a_configuration_is_replaced_only_by_force_and_only_by_a_good_one() -> N
     assert "name: shop" in Path(CLUSTER_FILE).read_text()
 
 
-def test_the_file_is_private_if_a_source_or_its_folder_is(folder: Path) -> None:
-    write({"Procfile": "web: sleep 9"})
-    assert "only you may read it" in quaestor("import", "Procfile").out
-    assert stat.S_IMODE(Path(CLUSTER_FILE).stat().st_mode) == 0o600
-    sources = Sources()
-    sources.read(Path("/etc/passwd"))
-    assert sources.are_public
-    Path("Procfile").chmod(0o644)
-    folder.chmod(0o700)
-    sources.read(Path("Procfile"))
-    assert not sources.are_public
+@pytest.mark.parametrize("private", [None, "link", "a/b/Procfile", "a/b", "a"])
+def test_the_file_is_private_if_a_source_or_any_directory_above_it_is(private: str | None) -> None:
+    # Others cannot enter pytest's directories.
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory:
+        top = Path(directory)
+        source = top / "a" / "b" / "Procfile"
+        write({str(source): "web: sleep 9"})
+        for each in (top, *top.rglob("*")):
+            each.chmod(0o755)
+        if private == "link":
+            (top / "Procfile").symlink_to(source)
+            source, private = top / "Procfile", "a"
+        if private:
+            (top / private).chmod(0o700)
+        answer = quaestor("import", str(source))
+    assert ("only you may read it" in answer.out) is bool(private)
+    Path("usual").touch()
+    usual, written = (stat.S_IMODE(Path(each).stat().st_mode) for each in ("usual", CLUSTER_FILE))
+    assert written == (0o600 if private else usual)
 
 
 @pytest.mark.parametrize(

@@ -134,6 +134,18 @@ def test__transact__moves_things_between_keys(pair: tuple[State, State]) -> None
     assert pair[0].copy() == {"left": 79, "right": 21}
 
 
+def test__transact__is_repeated_if_a_key_appears_that_it_found_missing(pair: tuple[State, State]) -> None:
+    here, there = pair
+
+    def sell(draft: Draft) -> None:
+        if "closed" not in draft:
+            there["closed"] = True
+            draft["sold"] = 1
+
+    here.transact(sell)
+    assert here.copy() == {"closed": True}
+
+
 def test__changes__go_on_after_any_of_them(pair: tuple[State, State]) -> None:
     stock, other = pair
     begin = stock.revision
