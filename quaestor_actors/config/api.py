@@ -12,22 +12,25 @@ from quaestor_actors.config.checks.private_file import Need, read_private_file
 from quaestor_actors.config.keys.models import ApiKeys, ClusterKeys
 from quaestor_actors.config.keys.sections import Section
 from quaestor_actors.config.server import read_server
-from quaestor_actors.core.operator.api_access import tokens_in
+from quaestor_actors.core.operator.api_access import find_unknown_agents
 from quaestor_actors.core.spec import ApiSpec
 from quaestor_actors.files.paths import absolute
 from quaestor_actors.files.secret_file import PRIVATE
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from quaestor_actors.config.yaml.report import Report
 
 
 def read_api(
-    cluster: Section[ClusterKeys], *, folder: Path, report: Report
+    cluster: Section[ClusterKeys], *, names: Sequence[str], folder: Path, report: Report
 ) -> tuple[ApiSpec | None, tuple[Claim, ...]]:
     """Return the specification of the API and the claim on its port; report its faults.
 
     Args:
         cluster: the keys of `clusterConfig`.
+        names: of the agents and the users' actors, to which tokens may be limited.
         folder: the folder in which relative paths start.
         report: takes the faults and warnings.
     """
@@ -42,12 +45,12 @@ def read_api(
         host_names=keys.host_names,
         certificate=certificate,
         private_key_file=key,
-        tokens_file=_tokens_file(section, folder, report),
+        tokens_file=_tokens_file(section, names, folder, report),
     )
     return spec, (Claim(owner="the API", host_name=keys.host, port=spec.port, place=section.place_of("port")),)
 
 
-def _tokens_file(section: Section[ApiKeys], folder: Path, report: Report) -> str | None:
+def _tokens_file(section: Section[ApiKeys], names: Sequence[str], folder: Path, report: Report) -> str | None:
     """Return the absolute path of the file with the tokens; None: no file is named. Report an unusable one."""
     if section.keys.tokens_file is None:
         return None
@@ -56,7 +59,9 @@ def _tokens_file(section: Section[ApiKeys], folder: Path, report: Report) -> str
     file = read_private_file(path, PRIVATE, Need.ALWAYS, to_make=to_make, place=place, report=report)
     if file is not None:
         try:
-            tokens_in(file.content)
+            # An error would refuse every change that removes an agent, and the next launch.
+            for message in find_unknown_agents(file.content, names):
+                report.warn(place, f"{path}: {message}")
         except ValueError as error:
             report.fault(place, f"{path}: {error}")
     return path

@@ -169,10 +169,11 @@ def load_cluster(
     etcd = _etcd(agents, context)
     balancer = _builtin_balancer(agents, entries.get("loadBalancerConfig"), files, context)
     metrics, claims_of_metrics = read_metrics(section, report)
-    api, claims_of_api = read_api(section, folder=folder, report=report)
+    names = [*types, *(actor.name for actor in actors)]
+    api, claims_of_api = read_api(section, names=names, folder=folder, report=report)
     notify = read_notify(
         section,
-        subjects=[*types, *(actor.name for actor in actors)],
+        subjects=names,
         folder=folder,
         links=files.links,
         search_path=environ.get("PATH", os.defpath),

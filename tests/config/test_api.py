@@ -39,6 +39,14 @@ def test__wrong_keys__are_faults_with_their_remedy(tmp_path: Path, keys: str, ex
     assert TOKEN not in found
 
 
+def test__token_for_an_agent_that_is_not_configured__is_a_warning(tmp_path: Path) -> None:
+    (tmp_path / "tokens").touch(mode=0o600)
+    (tmp_path / "tokens").write_text(f"team read {TOKEN} web Mailr # and Billing\n")
+    config = "api: {port: 5180, tokensFile: tokens}"
+    (warning,) = load(tmp_path, agent("Web") + agent("Mailer"), config=config, environ={}).warnings
+    assert warning.endswith(f"{tmp_path}/tokens: line 1: 'Mailr' is no agent of this cluster; did you mean Mailer?")
+
+
 def test__port_of_a_member__is_taken(tmp_path: Path) -> None:
     found = complaints(tmp_path, agent("A", "ports: [5180]"), config="api: {port: 5180}")
     assert "the API" in found[0]
