@@ -12,8 +12,9 @@ import pytest
 from support.plain_servers import Probing, command
 from support.waiting import wait_until
 
-from quaestor_actors.adapters.health.plain_probes import PlainTarget
+from quaestor_actors.adapters.health.plain_probes import OUTPUT_BYTES, PlainTarget
 from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.operator.masking import without_values
 
 
 @pytest.fixture
@@ -30,6 +31,12 @@ def test__exec__exit_code_0__serves(probing: Probing) -> None:
 def test__exec__other_exit_code__is_not_serving_and_quotes_the_last_line(probing: Probing) -> None:
     probing.add(command("sh -c 'echo looking; echo \"disk full\" >&2; exit 3'"))
     assert probing.expect(Health.NOT_SERVING) == "the command exited with code 3: disk full"
+
+
+def test__exec__secret_where_the_output_is_cut__can_be_masked(probing: Probing) -> None:
+    probing.add(command(f"sh -c 'printf tulip-garden%{OUTPUT_BYTES - len('-garden')}s .; exit 1'"))
+    detail = without_values(probing.expect(Health.NOT_SERVING), ["tulip-garden"])
+    assert detail.startswith("the command exited with code 1: *** ")
 
 
 def test__exec__without_output__has_no_quote(probing: Probing) -> None:

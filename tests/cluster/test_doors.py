@@ -43,10 +43,11 @@ def test__the_cookie__is_in_no_argument_and_no_member(cluster: Cluster) -> None:
     secret = "5a" * 32
     cluster.environment_extra["QUAESTOR_COOKIE"] = secret
     cluster.launch()
+    member = psutil.Process(cluster.wait_for_member("Worker/1", "serving")["pid"])
+    assert member in cluster.processes()
     for process in cluster.processes():
         assert secret not in " ".join(process.cmdline())
-    members = [psutil.Process(member["pid"]) for member in cluster.status()["members"]]
-    assert all("QUAESTOR_COOKIE" not in member.environ() for member in members)
+    assert secret not in " ".join(member.environ().values())
     assert secret not in cluster.output
 
 

@@ -83,7 +83,7 @@ def test__secret_in_the_configuration__is_a_warning_without_it(folder: Path) -> 
     found = load(folder, agent("A"), config=f"notify: {{ops: {{webhook: {{url: '{URL}'}}}}}}", environ={})
     (warning,) = found.warnings
     assert warning.endswith("has a secret; write it into secretsFile, and {secret:NAME} in its place")
-    assert URL not in f"{found.warnings} {found.spec!r}"
+    assert URL[-8:] not in f"{found.warnings} {found.spec!r}"
 
 
 def test__plan__hides_addresses_and_bodies() -> None:

@@ -693,7 +693,9 @@ def _facts_of(news: HealthNews, specs: Specifications) -> list[MemberFact]:
         for change in news.changes
     ]
     idle = [
-        MemberFact(member_id=each.member_id, fact=BecameIdle(incarnation=each.incarnation, detail=each.detail))
+        MemberFact(
+            member_id=each.member_id, fact=BecameIdle(incarnation=each.incarnation, detail=specs.masked(each.detail))
+        )
         for each in news.idle
     ]
     return [*health, *idle]

@@ -57,7 +57,7 @@ class ApiServer:
         self._directory = start.directory
         self._own = token_of(user_name(), own_token(settings.current().cookie), Permission.OPERATE)
         self._tokens: tuple[ApiToken, ...] = ()
-        self._read_as: Signature = ("", 0, 0, 0)
+        self._read_as: Signature = ("", 0, 0, 0, 0, 0)
         """The signature of their file when it was read. At first, that of no file."""
         ask_through(ask)
         names = ("localhost", socket.gethostname(), spec.host, *spec.host_names)

@@ -1,0 +1,23 @@
+"""What a member answers to the prober goes on to events and alerts, so its supervisor masks it."""
+
+from __future__ import annotations
+
+from quaestor_actors.actors.agent.specifications import Specifications
+from quaestor_actors.actors.agent.supervisor import _facts_of
+from quaestor_actors.actors.messages.agent import AgentPlan
+from quaestor_actors.actors.messages.prober import HealthNews, MemberHealthChanged, MemberIdle
+from quaestor_actors.core.agent.rules import rules_of
+from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+
+
+def test__details_of_the_prober__lose_their_secrets_and_keep_harmless_values():
+    secrets = (("DATABASE_URL", "postgres://shop:tulip-garden@db/shop"), ("RAILS_ENV", "production"))
+    spec = AgentSpec(agent_type="Web", executable="/bin/sh", secrets=secrets)
+    rules = rules_of(spec, ClusterSpec(name="shop", agents=(spec,)), processors=1)
+    specs = Specifications(AgentPlan(spec=spec, rules=rules, heartbeat_interval_s=1))
+    said = {"member_id": "Web/1", "incarnation": 1, "detail": "tulip-garden is wrong in production"}
+    news = HealthNews(
+        prober=1, changes=(MemberHealthChanged(health=Health.NOT_SERVING, **said),), idle=(MemberIdle(**said),)
+    )
+    assert [each.fact.detail for each in _facts_of(news, specs)] == ["*** is wrong in production"] * 2
