@@ -28,6 +28,7 @@ from quaestor_actors.adapters.members.launching import without_secrets
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records.term_file import RememberedTerm, TermFile
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.files import running_code
 
 LOCK_NAME = "warden.lock"
 
@@ -46,7 +47,7 @@ def start(directory: Path) -> WatchedProcess:
     if (found := _running_warden(directory)) is not None:
         return found
     child = subprocess.Popen(
-        [sys.executable, "-P", "-m", "quaestor_actors.adapters.warden", str(directory)],
+        [*running_code.build_command("quaestor_actors.adapters.warden"), str(directory)],
         stdin=subprocess.DEVNULL,
         env=without_secrets(os.environ),
         start_new_session=True,

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from quaestor_actors.actors.messages.launcher import Changed
 from quaestor_actors.actors.messages.view import ActorView, AgentView, HostView, LocationView, MemberView, RegistryView
+from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.adapters.machine.standard_streams import open_missing
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli import handover
@@ -19,6 +20,7 @@ from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.operator.plan import Plan
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.files import running_code
 from quaestor_actors.system.guardian.command_door import CommandDoor
 from quaestor_actors.system.guardian.configuration_source import Source
 from quaestor_actors.system.guardian.console import Console, LinesForPeople, News
@@ -239,9 +241,11 @@ def run_cluster(
 
     Raises:
         ConflictError: this cluster runs already.
-        OperationError: the actor system cannot be started.
+        OperationError: the actor system cannot be started, or this machine refuses a system call that it needs.
     """
     open_missing()
+    require_system_calls()
+    running_code.keep()
     narrator = Narrator(spec, console or LinesForPeople(sys.stderr))
     environ = os.environ if environ is None else environ
     guardian = Guardian(
@@ -267,6 +271,8 @@ def _door(environ: Mapping[str, str], cluster: str) -> CommandDoor:
     code = LoadedCode()
 
     def serve(listening: socket.socket, first: socket.socket) -> None:
+        # A command runs the installed code, as in its own process.
+        running_code.release()
         # The launcher itself needs neither this module nor the verbs.
         from quaestor_actors.cli import command_server
 

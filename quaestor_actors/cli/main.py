@@ -38,3 +38,7 @@ def _run(arguments: list[str]) -> None:
     from quaestor_actors.cli import verbs
 
     verbs.run(arguments)
+
+
+if __name__ == "__main__":
+    main()

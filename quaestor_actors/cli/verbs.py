@@ -276,6 +276,17 @@ def _flush() -> None:
             os.dup2(os.open(os.devnull, os.O_WRONLY), descriptor)
 
 
+def _invoke(command: Callable[..., Any], arguments: Sequence[str]) -> Any:
+    """Run one command. If an unexpected error comes from a system call that this machine refuses, say that instead."""
+    try:
+        return command(list(arguments), prog_name="quaestor", standalone_mode=False)
+    except OSError:
+        from quaestor_actors.adapters.machine.kernel import require_system_calls
+
+        require_system_calls()
+        raise
+
+
 def _run_and_exit(command: Callable[..., Any], arguments: Sequence[str]) -> NoReturn:
     """Run one command, and exit with its code; an error of ours becomes one message."""
     if not sys.platform.startswith("linux") or sys.version_info < OLDEST_PYTHON:
@@ -286,7 +297,7 @@ def _run_and_exit(command: Callable[..., Any], arguments: Sequence[str]) -> NoRe
         # A character that the terminal cannot show is escaped, as on standard error.
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
-        sys.exit(command(list(arguments), prog_name="quaestor", standalone_mode=False) or ExitCode.OK)
+        sys.exit(_invoke(command, arguments) or ExitCode.OK)
     except QuaestorError as error:
         click.echo(f"quaestor: {error}" if "\n" not in str(error) else str(error), err=True)
         sys.exit(exit_code(error))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,6 +16,7 @@ from quaestor_actors.config.yaml.values import shown
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec
 from quaestor_actors.core.tree.user_actor_hosts import hosts_of, lacking
+from quaestor_actors.files import running_code
 from quaestor_actors.files.folder_names import folder_of_release, release_of
 
 if TYPE_CHECKING:
@@ -175,8 +175,8 @@ def _with_class_requirements(spec: ActorSpec, section: Section[ActorKeys], hosts
 
 def _try_out(spec: ActorSpec, place: Place, report: Report) -> tuple[str, ...]:
     """Load a class in a separate process, because it is the user's code; return the capabilities that it requires."""
-    # -P: the actor does not load classes from the current directory, either.
-    command = [sys.executable, "-P", "-m", "quaestor_actors.adapters.actor_class"]
+    # The actor does not load classes from the current directory, either.
+    command = running_code.build_command("quaestor_actors.adapters.actor_class")
     request = {
         "class": spec.class_name,
         "folder": folder_of_release(spec.folder, spec.release),

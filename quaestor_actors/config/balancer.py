@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -48,6 +47,7 @@ from quaestor_actors.core.spec import (
     StoreSpec,
 )
 from quaestor_actors.errors import ConfigError
+from quaestor_actors.files import running_code
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -238,8 +238,8 @@ def _check_ranking(section: Section[LoadBalancerKeys], report: Report) -> None:
     if "ranking" in section.broken or section.keys.ranking in _OUR_RANKINGS:
         return
     place = section.place_of("ranking")
-    # -P: the balancer does not load rankings from the current directory, either.
-    command = [sys.executable, "-P", "-m", "quaestor_actors.adapters.ranking_plugin", section.keys.ranking]
+    # The balancer does not load rankings from the current directory, either.
+    command = [*running_code.build_command("quaestor_actors.adapters.ranking_plugin"), section.keys.ranking]
     try:
         trial = subprocess.run(
             command,

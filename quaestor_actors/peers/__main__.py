@@ -14,14 +14,18 @@ from logging.handlers import RotatingFileHandler
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.disk_faults import fault_of
+from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.cluster.door import FOLDER_VARIABLE, SERVICE_VARIABLES, folder_of
 from quaestor_actors.errors import OperationError
+from quaestor_actors.files import running_code
 from quaestor_actors.peers.folder import DaemonFolder, lock_folder
 from quaestor_actors.peers.keeper import keep_running, start_etcd
 
 LOG_NAME = "daemon.log"
 LOG_BYTES = 1_000_000
 IDLE_S = 30.0
+_NOT_NEEDED = frozenset({"waitid with P_PIDFD", "memfd_create", "timerfd_create", "timerfd_settime"})
+"""System calls that only a cluster needs."""
 
 
 def main() -> int:
@@ -51,6 +55,7 @@ def main() -> int:
     if find_spec("pyetcd") is None:
         return _fail("it needs the package etcd-sdk-python: pip install 'quaestor-actors[etcd]'")
     try:
+        require_system_calls(optional=_NOT_NEEDED)
         folder = lock_folder(Path(folder_of(os.environ)))
     except OperationError as error:
         return _fail(str(error))
@@ -78,6 +83,8 @@ def _start(folder: DaemonFolder, *, idle_s: float, has_etcd: bool) -> int:
     _import_asyncio()
     # Imported here, so that etcd and the service wait less. The door is open, and keeps the service's message.
     from quaestor_actors.peers.daemon import Daemon  # noqa: PLC0415
+
+    running_code.keep()
 
     def run(door: socket.socket, etcd: int | None) -> int:
         return Daemon(folder, door, etcd=etcd, idle_s=idle_s).run()

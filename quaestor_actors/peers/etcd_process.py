@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from typing import NamedTuple, NoReturn
 
 from quaestor_actors.core.etcd.faults import careful_arguments
+from quaestor_actors.files import running_code
 from quaestor_actors.files.etcd_program import version_of
 
 ALONE_NAME = "etcd"
@@ -72,7 +73,7 @@ def spawn_etcd(program: str, plan: EtcdPlan) -> int:
     Raises:
         OSError: the system cannot start a process now.
     """
-    module = [sys.executable, "-P", "-m", plan.module]
+    module = running_code.build_command(plan.module)
     if plan.is_adopted:
         # The shell ends at once.
         shell = ["sh", "-c", '"$@" >/dev/null 2>&1 & echo $!', "sh"]

@@ -12,13 +12,19 @@ from quaestor_actors.core.location import Location, join_address
 from quaestor_actors.core.peers.group import Group
 from quaestor_actors.core.peers.peer import Peer, to_document
 from quaestor_actors.core.spec import StoreSpec
+from quaestor_actors.files import running_code
 from quaestor_actors.peers.group_session import GroupSession, leader_document
 from quaestor_actors.peers.parts import Parts
 
 
 def shown(sessions: Iterable[GroupSession], parts: Parts) -> dict[str, Any]:
     """Return all groups in all etcds that the daemon uses."""
-    return {"version": package_version(), "pid": os.getpid(), "stores": [_store(each, parts) for each in sessions]}
+    return {
+        "version": package_version(),
+        "code": running_code.describe(),
+        "pid": os.getpid(),
+        "stores": [_store(each, parts) for each in sessions],
+    }
 
 
 def services(sessions: Iterable[GroupSession]) -> list[dict[str, Any]]:

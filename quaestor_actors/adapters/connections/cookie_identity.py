@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from quaestor_actors.adapters.records.cookie_file import read_cookie
 from quaestor_actors.errors import OperationError
+from quaestor_actors.files import running_code
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -53,10 +54,7 @@ def identity_from(cookie_file: str, addresses: Iterable[str]) -> Identity:
         OperationError: the cookie cannot be used; the message says why.
     """
     command = [
-        sys.executable,
-        "-P",
-        "-m",
-        "quaestor_actors.adapters.connections.cookie_identity",
+        *running_code.build_command("quaestor_actors.adapters.connections.cookie_identity"),
         cookie_file,
         *addresses,
     ]

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.etcd.flags import flags_of, is_derived
+from quaestor_actors.files import running_code
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -24,7 +25,7 @@ def command(arguments: list[str], *, user: str | None) -> list[str]:
     is_executable = user is None or (_is_open_to_all(sys.executable) and _is_open_to_all(__file__))
     if not is_executable or not _has_others(arguments[1:]):
         return arguments
-    return [sys.executable, "-P", "-m", "quaestor_actors.adapters.etcd_with_others", *arguments]
+    return [*running_code.build_command("quaestor_actors.adapters.etcd_with_others"), *arguments]
 
 
 def _has_others(arguments: Sequence[str]) -> bool:

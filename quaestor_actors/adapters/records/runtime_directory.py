@@ -27,6 +27,7 @@ from quaestor_actors.adapters.records import cluster_marks
 from quaestor_actors.adapters.records.cluster_marks import ProcessMark, Role
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.files.running_code import Installation
 
 LOCK_NAME = "launcher.lock"
 SYSTEM_NAME = "system.json"
@@ -54,6 +55,8 @@ class SystemRecord:
     """Its log directory; None: an earlier version wrote this record."""
     boot: str | None = field(default_factory=boot_id)
     """The boot in which it runs; None: an earlier version wrote this record."""
+    code: Installation | None = None
+    """The files that it runs; None: unknown."""
 
 
 def base_directory(environ: Mapping[str, str]) -> Path:
@@ -333,6 +336,7 @@ def read_system_record(directory: Path) -> SystemRecord | None:
     """Return the published record of the actor system, or None if there is no usable one."""
     try:
         document = {"boot": None, **json.loads((directory / SYSTEM_NAME).read_text(encoding="utf-8"))}
+        document["code"] = Installation(*document["code"]) if document.get("code") else None
         # A later version may have written more fields.
         return SystemRecord(
             **{each.name: document[each.name] for each in fields(SystemRecord) if each.name in document}

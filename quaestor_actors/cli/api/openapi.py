@@ -10,13 +10,14 @@ from pathlib import Path
 from starlette.responses import Response
 
 from quaestor_actors.cli.api.operations import JSON, Asked, Operation
+from quaestor_actors.files import running_code
 
 DOCUMENT = Path(__file__).with_name("openapi.json")
 
 
 def openapi(_asked: Asked) -> Response:
     """Return the description."""
-    return Response(DOCUMENT.read_bytes(), media_type=JSON)
+    return Response(running_code.read_files("cli/api")[DOCUMENT.name], media_type=JSON)
 
 
 OPERATIONS = (

@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -16,10 +15,10 @@ from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.remarks import remark
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
+from quaestor_actors.files import running_code
 from quaestor_actors.system.network import settings
 
 TIMEOUT_S = 30.0
-_PROGRAM = "from quaestor_actors.cli.main import main; main()"
 _ERRORS: dict[int, type[QuaestorError]] = {
     ExitCode.NOT_RUNNING: NotRunningError,
     ExitCode.CONFLICT: ConflictError,
@@ -36,7 +35,8 @@ def document_of_command(directory: Path, *arguments: str) -> dict[str, Any]:
     Raises:
         QuaestorError: the command has failed, with its message.
     """
-    command = [sys.executable, "-P", "-c", _PROGRAM, *arguments, "--cluster", directory.name, "-o", "json"]
+    program = running_code.build_command("quaestor_actors.cli.main")
+    command = [*program, *arguments, "--cluster", directory.name, "-o", "json"]
     own = {"QUAESTOR_RUNTIME_DIR": str(directory.parent), COOKIE_VARIABLE: settings.current().cookie.hex()}
     try:
         ended = subprocess.run(

@@ -9,7 +9,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-FOLDER = Path(__file__).parents[1] / "page"
+from quaestor_actors.files import running_code
 
 _MEDIA_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 _POLICY = (
@@ -27,12 +27,12 @@ _HEADERS = {
 
 
 def page_routes() -> list[Route]:
-    """Return a route for each file. They are read now: an upgrade of the package must not change a running server."""
-    return [_route(path) for path in FOLDER.iterdir() if path.suffix in _MEDIA_TYPES]
+    """Return a route for each file."""
+    files = {Path(name): content for name, content in running_code.read_files("cli/page").items()}
+    return [_route(path, content) for path, content in files.items() if path.suffix in _MEDIA_TYPES]
 
 
-def _route(path: Path) -> Route:
-    content = path.read_bytes()
+def _route(path: Path, content: bytes) -> Route:
     headers = {**_HEADERS, "ETag": f'"{blake2b(content, digest_size=12).hexdigest()}"'}
 
     async def send(request: Request) -> Response:

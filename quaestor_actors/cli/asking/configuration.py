@@ -20,6 +20,7 @@ from pathlib import Path
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError, OperationError
+from quaestor_actors.files import running_code
 from quaestor_actors.files.folder_names import current_folder
 
 CANCEL_S = 1.0
@@ -82,8 +83,10 @@ class Reader:
             answer = self._answer.recv()
         except EOFError as error:
             self._process.join()
+            # Other libraries may have been upgraded, too.
+            remedy = "; quaestor was installed anew, so restart the cluster" if running_code.is_replaced() else ""
             raise OperationError(
-                f"the configuration's reader exited with code {self._process.exitcode} and no answer"
+                f"the configuration's reader exited with code {self._process.exitcode} and no answer{remedy}"
             ) from error
         finally:
             self._answer.close()

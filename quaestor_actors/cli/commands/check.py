@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.cli.asking.configuration import Reader, as_launched, read_leading
 from quaestor_actors.cli.options import config_option, host_option
 
@@ -22,6 +23,7 @@ def check(config_directory: Path | None, host: str | None) -> None:
 
     Example: quaestor check -c conf
     """
+    require_system_calls()
     reading = Reader(partial(as_launched, partial(read_leading, host=host)), config_directory).result()
     for line in reading.remarks:
         click.echo(line)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import click
 
+from quaestor_actors.adapters.machine import kernel
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli.asking.configuration import Reader, Reading, as_launched, read_leading
 from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION, Colour, Column, Piece, ShownList
@@ -52,10 +53,15 @@ def doctor(config_directory: Path | None, host: str | None, output: Output) -> i
 
 
 def _look(directory: Path | None, host: str | None) -> ShownList[Finding]:
-    # First, because the reader is forked: nothing here may have started a thread before.
+    # These two come first, because they fork: nothing here may have started a thread before.
+    if (refusal := kernel.find_refused_call()) is not None:
+        found = Finding(
+            check="kernel", severity=Severity.ERROR, what=refusal, where="this machine", remedy=kernel.NEEDS
+        )
+        return doctor_listing([found], notes=("nothing else was checked",))
     reading, fault = _read(directory, host)
     from quaestor_actors.cli.findings.clusters import of_clusters
-    from quaestor_actors.cli.findings.installation import of_installation
+    from quaestor_actors.cli.findings.installation import of_installation, of_running_code
     from quaestor_actors.cli.findings.peers import of_peers
 
     base = runtime_directory.base_directory(os.environ)
@@ -64,6 +70,7 @@ def _look(directory: Path | None, host: str | None) -> ShownList[Finding]:
         each for each in runtime_directory.other_base_directories(os.environ) if os.access(each, os.R_OK | os.X_OK)
     ]
     findings = [*of_installation(), *(found for each in (base, *others) for found in of_clusters(each)), *of_peers()]
+    findings += (found for each in (base, *others) for found in of_running_code(each))
     notes: tuple[str, ...] = ()
     if fault is not None:
         findings.append(fault)

@@ -14,12 +14,14 @@ from pathlib import Path
 
 import click
 
+from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.cli.asking.configuration import Reader, Reading, read_cluster, read_load_balancer
 from quaestor_actors.cli.exit_codes import exit_code
 from quaestor_actors.cli.options import config_option, host_option
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import QuaestorError
+from quaestor_actors.files import running_code
 from quaestor_actors.files.folder_names import current_folder, remember_current_folder, stable_name
 from quaestor_actors.system.guardian.console import (
     LOG_FORMAT_VARIABLE,
@@ -64,6 +66,7 @@ def _launch(read: Callable[..., Reading], directory: Path | None, log_format: Lo
 
 
 def _run(read: Callable[..., Reading], directory: Path | None, console: Console, *, detach: bool) -> int:
+    require_system_calls()
     # The garbage collector would look at hundreds of new modules again and again, in this process and in the reader.
     gc.disable()
     # At the start, missing programs may still come, like a disk at boot. A later change that needs them is refused.
@@ -72,6 +75,7 @@ def _run(read: Callable[..., Reading], directory: Path | None, console: Console,
     from quaestor_actors.cli.launcher import run_cluster
     from quaestor_actors.system.guardian.configuration_source import Source
 
+    running_code.keep()
     gc.enable()
     reading = reader.result()
     _print_remarks(reading.remarks, console)

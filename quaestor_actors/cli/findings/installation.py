@@ -1,14 +1,17 @@
-"""Problems with the installed libraries."""
+"""Problems with the installed package and its libraries."""
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator
 from importlib import metadata
 from pathlib import Path
 
 import quaestor_actors
-from quaestor_actors.core.operator.diagnosis import Finding, of_version
+from quaestor_actors.cli.asking.restart_due import REPLACED, describe_restart, is_restart_due
+from quaestor_actors.core.operator.diagnosis import Finding, Severity, of_version
+from quaestor_actors.system.network.running_clusters import running_in
 
 _NEEDED = (
     ("grpcio", r"GRPC_GENERATED_VERSION = '(\d+)\.(\d+)\.(\d+)"),
@@ -32,3 +35,17 @@ def of_installation() -> Iterator[Finding]:
             if (found := of_version(package, installed=installed, needed=numbers, where=str(rpc))) is not None:
                 yield found
                 break
+
+
+def of_running_code(base: Path) -> Iterator[Finding]:
+    """Yield the clusters in `base` under which the package was replaced."""
+    # `of_clusters` reports a directory that cannot be read.
+    for directory in running_in(base) if os.access(base, os.R_OK | os.X_OK) else ():
+        if is_restart_due(directory):
+            yield Finding(
+                check="restart",
+                severity=Severity.WARNING,
+                what=f"a restart of {directory.name} is due: {REPLACED}",
+                where=str(directory),
+                remedy=describe_restart(directory),
+            )

@@ -15,6 +15,7 @@ from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.operator.diagnosis import Finding, Severity
 from quaestor_actors.core.peers.host_watch import majority_of, names
 from quaestor_actors.errors import QuaestorError
+from quaestor_actors.files.running_code import Installation
 
 
 def of_peers() -> Iterator[Finding]:
@@ -41,12 +42,17 @@ def of_peers() -> Iterator[Finding]:
 
 
 def of_version(shown: Mapping[str, Any], *, installed: str) -> Iterator[Finding]:
-    """Yield the problem if the daemon is of another version than this command."""
+    """Yield the problem if the daemon is of another version than this command, or its files were replaced."""
+    what = ""
     if shown["version"] != installed:
+        what = f"the peers daemon is quaestor {shown['version']}, and {installed} is installed"
+    elif (code := shown.get("code")) and Installation(*code).is_replaced():
+        what = f"{code[0]} was replaced or removed since the peers daemon started, and it still runs the previous code"
+    if what:
         yield Finding(
             check="peers",
             severity=Severity.WARNING,
-            what=f"the peers daemon is quaestor {shown['version']}, and {installed} is installed",
+            what=what,
             where=f"pid {shown['pid']}",
             remedy=f"kill {shown['pid']}: services start the next one with their own version, and no leader changes",
         )

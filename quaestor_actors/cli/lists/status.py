@@ -11,6 +11,7 @@ from typing import Any
 from quaestor_actors.cli.asking.disks import disk_lines
 from quaestor_actors.cli.asking.hosts import hosts_of
 from quaestor_actors.cli.asking.peers import ask_shown
+from quaestor_actors.cli.asking.restart_due import REPLACED, describe_restart, is_restart_due
 from quaestor_actors.cli.drawing.listing import ShownList, document_of
 from quaestor_actors.cli.drawing.status import ClusterStatus, status_listing
 from quaestor_actors.errors import QuaestorError
@@ -29,14 +30,17 @@ def status_list(directory: Path, shown: ClusterStatus, *, width: int | None = No
     compared, canary = _canary(directory, shown, width)
     lines, documents = ((), []) if shown.selectors else _groups()
     notes, without_cluster = ((), []) if shown.selectors else _left_members()
+    is_due = is_restart_due(directory)
+    restart = (f"restart due: {REPLACED}; {describe_restart(directory)}",) if is_due else ()
     return replace(
         listing,
-        head=(*listing.head, *disk_lines(directory), *lines, *notes, *compared),
+        head=(*listing.head, *disk_lines(directory), *restart, *lines, *notes, *compared),
         document=lambda: {
             **document_of(listing),
             "canary": canary,
             "groups": documents,
             "without_cluster": without_cluster,
+            "restart_due": is_due,
         },
     )
 

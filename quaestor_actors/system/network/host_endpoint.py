@@ -11,6 +11,7 @@ from quaestor_actors.adapters.records.runtime_directory import SystemRecord
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.spec import ClusterSpec, HostSpec
 from quaestor_actors.errors import OperationError
+from quaestor_actors.files import running_code
 from quaestor_actors.serving import ports
 from quaestor_actors.system.network.cookie import load_cookie, load_or_create_cookie
 from quaestor_actors.system.network.settings import LOOPBACK, Interface
@@ -82,6 +83,7 @@ class HostEndpoint:
             host=self.name,
             configured_as=self.configured_as,
             logs=str(logs.absolute()),
+            code=running_code.describe(),
         )
 
     def port(self) -> int:

@@ -1,0 +1,95 @@
+"""Whether this kernel, and the filter of system calls over this process, allow the calls that quaestor needs.
+
+A filter may kill the process that makes a call (SystemCallFilter= of systemd does), so a child process tries them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import errno
+import os
+import resource
+import select
+from collections.abc import Callable, Container
+from functools import cache
+
+from quaestor_actors import system_calls
+from quaestor_actors.adapters.machine.parent_process import adopt_orphans
+from quaestor_actors.adapters.machine.timer import Timer
+from quaestor_actors.errors import OperationError
+
+OLDEST_LINUX = "5.4"
+"""The first with waitid(2) for a pidfd. The calls count, not the number: distributions bring them to older kernels."""
+NEEDS = f"quaestor needs Linux {OLDEST_LINUX} or later, and no filter of system calls (seccomp) that forbids it"
+
+_CALLS: dict[str, Callable[[], object]] = {
+    # This comes first, so that a call that kills the child leaves no core file.
+    "prlimit64": lambda: resource.setrlimit(resource.RLIMIT_CORE, (0, 0)),
+    "pidfd_open": lambda: system_calls.pidfd_open(os.getpid()),
+    "pidfd_send_signal": lambda: system_calls.pidfd_send_signal(system_calls.pidfd_open(os.getpid()), 0),
+    "waitid with P_PIDFD": lambda: system_calls.require_child(system_calls.pidfd_open(os.getpid())),
+    "memfd_create": lambda: system_calls.memfd_create("trial"),
+    "timerfd_create": Timer,
+    "timerfd_settime": lambda: Timer().set(None),
+    "eventfd2": lambda: os.eventfd(0),
+    "epoll_create1": select.epoll,
+    "prctl": adopt_orphans,
+    "clone3 or clone": lambda: os.posix_spawn("/proc/self/missing", ["missing"], {}),
+    "close_range": lambda: os.closerange(1 << 20, (1 << 20) + 2),
+    "inotify_init1": lambda: ctypes.CDLL(None).inotify_init1(0),
+}
+_OPTIONAL = frozenset({"close_range", "inotify_init1"})
+"""These may fail, but not kill."""
+_ALLOWED = frozenset({errno.ECHILD, errno.ENOENT, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN})
+"""Errors of a call that the kernel has made: the first two are expected, the others are shortages of the moment."""
+
+
+def require_system_calls(*, optional: frozenset[str] = frozenset()) -> None:
+    """Check the calls; `optional` names those whose errors the caller can bear.
+
+    Raises:
+        OperationError: one is refused.
+    """
+    if (refusal := find_refused_call(optional)) is not None:
+        raise OperationError(f"{refusal}: {NEEDS}")
+
+
+@cache
+def find_refused_call(optional: frozenset[str] = frozenset()) -> str | None:
+    """Return which call is refused, and how; None: none is, or no process can be started now to try them."""
+    try:
+        reading, writing = os.pipe()
+    except OSError:
+        return None
+    with os.fdopen(reading, encoding="utf-8") as answer:
+        try:
+            if (child := os.fork()) == 0:
+                try:
+                    _try_calls(writing, optional | _OPTIONAL)
+                finally:
+                    os._exit(0)
+        except OSError:
+            return None
+        finally:
+            os.close(writing)
+        lines = answer.read().splitlines()
+    # Where SIGCHLD is ignored, the kernel has reaped it.
+    with contextlib.suppress(ChildProcessError):
+        os.waitpid(child, 0)
+    return f"this machine (Linux {os.uname().release}) {lines[-1]}" if lines and lines[-1] else None
+
+
+def _try_calls(pipe: int, optional: Container[str]) -> None:
+    """Make each call. Whenever this process ends, the last line in the pipe says why; it is empty if all went well."""
+    for name, call in _CALLS.items():
+        os.write(pipe, f"kills a process that makes the system call {name}\n".encode())
+        try:
+            call()
+        except (OSError, ValueError) as error:
+            # `resource` raises ValueError for EPERM.
+            number = getattr(error, "errno", errno.EPERM)
+            if number not in _ALLOWED and name not in optional:
+                os.write(pipe, f"refuses the system call {name} ({os.strerror(number)})\n".encode())
+                return
+    os.write(pipe, b"\n")

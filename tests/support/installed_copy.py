@@ -1,0 +1,13 @@
+"""A copy of the package that a test may replace or remove, as pip does."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+from quaestor_actors.files.running_code import DIRECTORY
+
+
+def install(site: Path) -> Path:
+    """Copy the package into a directory for PYTHONPATH, and return the copy."""
+    return shutil.copytree(DIRECTORY, site / "quaestor_actors")

@@ -1,0 +1,60 @@
+"""A process that has kept its code goes on with one version, whatever happens to the installed files."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from support.installed_copy import install
+
+PROGRAM = """
+import os, shutil, subprocess, sys
+from pathlib import Path
+from quaestor_actors.files import running_code
+
+package = Path(running_code.DIRECTORY)
+assert str(package) == sys.argv[1]
+running_code.keep()
+assert running_code.build_command("quaestor_actors.one.program")[-2] == "-m"
+
+same = package / "one" / "changed.py"
+same.write_text(same.read_text())
+assert not running_code.is_replaced(), "the same version was installed again"
+
+same.write_text("from quaestor_actors.errors import NEW_NAME")
+assert running_code.is_replaced()
+from quaestor_actors.one import changed
+
+shutil.rmtree(package)
+assert running_code.is_replaced()
+if os.fork() == 0:
+    # As in an actor.
+    os.closerange(3, 1000)
+    from quaestor_actors.one.deeper import removed
+    output = subprocess.check_output([*running_code.build_command("quaestor_actors.one.program"), "word"], text=True)
+    print(changed.VERSION, removed.VERSION, running_code.read_files("one/deeper")["page.js"], output, flush=True)
+    os._exit(0)
+os.wait()
+"""
+
+
+def test__changed_and_removed_files__modules_programs_and_data_are_those_of_the_start(tmp_path: Path) -> None:
+    package = install(tmp_path)
+    (package / "one" / "deeper").mkdir(parents=True)
+    for name in ("__init__", "changed", "deeper/__init__", "deeper/removed"):
+        (package / "one" / f"{name}.py").write_text("VERSION = 1")
+    (package / "one" / "deeper" / "page.js").write_text("old")
+    (package / "one" / "program.py").write_text(
+        "import sys, quaestor_actors.one.changed as c; print(__name__, c.VERSION, sys.argv[1:])"
+    )
+    ended = subprocess.run(
+        [sys.executable, "-P", "-c", PROGRAM, package],
+        env={**os.environ, "PYTHONPATH": str(tmp_path)},
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
+    assert (ended.stdout.strip(), ended.stderr) == ("1 1 b'old' __main__ 1 ['word']", "")
