@@ -32,7 +32,8 @@ OF_TESTS := pyproject.toml --all-extras --group test --group tools --group relea
 PROCESSES := $(shell expr 2 '*' $$(nproc))
 PYTEST := pytest -n $(PROCESSES) --dist loadfile --no-loadscope-reorder --max-worker-restart 0
 
-.PHONY: help run test clients test-long test-latest test-newest test-lowest versions check lint bench balance xds api page \
+.PHONY: help run test clients test-long test-latest test-newest test-lowest test-conda test-sample versions check lint \
+  bench balance xds api page \
   registry leaders hosts machines changes outages histories limits nightly mutants stale-mutants coverage soak screenshots \
   protos release clean
 .DEFAULT_GOAL := help
@@ -59,6 +60,19 @@ test-newest: $(TOOLS_READY)
 
 test-lowest:
 	$(MAKE) test VENV=$(VENV)/lowest VERSIONS=requirements/lowest.txt
+
+# Its builds lack some system calls, as those of uv do.
+CONDA := $(VENV)/conda
+
+test-conda: $(RUN_READY)  ## Run the sample on the Python of conda-forge; needs micromamba (2 minutes)
+	@if ! command -v micromamba > /dev/null; then echo "micromamba is not installed, so test-conda is skipped"; else \
+	  { test -x $(CONDA)/python/bin/python || \
+	    micromamba create -qy -p $(abspath $(CONDA))/python --override-channels -c conda-forge python=3.14; } && \
+	  $(MAKE) test-sample VENV=$(CONDA)/venv PYTHON=$(CONDA)/python/bin/python; fi
+
+test-sample: $(TEST_READY)
+	$(BIN)/python -m pytest -q -m "not long" tests/cluster/test_sample.py tests/adapters/test_system_calls.py \
+	  tests/adapters/test_processes.py
 
 versions: $(TOOLS_READY)  ## Take the newest versions as those that everything is set up with
 	$(COMPILE) $(OF_TESTS) --group lint -o requirements/tested.txt
