@@ -95,6 +95,7 @@ def test__changed_file_of_tokens__counts_at_once(cluster: Cluster, api: ApiClien
         lambda: file.write_text(before.replace(TOKEN, "another-token-of-the-deploy-bot")),
         lambda: file.write_text(f"{before}nonsense\n"),
         file.unlink,
+        lambda: file.chmod(0o666),
     ):
         # The token is valid until each change, or the refusal would prove nothing.
         assert status(api, {}) == (200, "")
@@ -102,10 +103,11 @@ def test__changed_file_of_tokens__counts_at_once(cluster: Cluster, api: ApiClien
         try:
             assert [status(api, {})[0] for _ in range(3)] == [401] * 3
         finally:
-            file.touch(mode=0o600)
+            file.touch()
+            file.chmod(0o600)
             file.write_text(before)
     # Anybody may send requests, so the log names each fault once.
-    assert (cluster.directory / "log" / cluster.name / "system.log").read_text().count(f"no token in {file}") == 2
+    assert (cluster.directory / "log" / cluster.name / "system.log").read_text().count(f"no token in {file}") == 3
     assert status(api, {}) == (200, "")
 
 

@@ -116,6 +116,7 @@ def test__part_of_a_value__is_masked_alone(value, part):
         (["correct/horse"], "bad correct%2…", "bad ***"),
         (["correct-horse-battery"], "value='correct...battery'", "value='***'"),
         (["correct-horse"], "correct-house... correct", "correct-house... correct"),
+        (["tulip<garden\\"], "[tulip&lt;garden\\]", "[***\\]"),
         (["admin"], "admin is no administrator", "*** is no administrator"),
         (["one\ntwo\nsix"], '"one\\ntwo\\nsix" is one', '"***" is one'),
         (["caf\udce9-au-lait"], "caf\ufffd-au-lait, caf\\udce9-au-lait, caf\udce9-au-lait", "***, ***, ***"),
@@ -137,12 +138,18 @@ HARMLESS = (
     *("RAILS_ENV=production", "X=production", "X=localhost", "X=127.0.0.1:8080", "PORT=5432", "X=WARNING"),
     *("X=/var/lib/shop", "X=config/shop.yml", "PASSWORD_FILE=/run/secrets/db", "DB_HOST=db1.example.com"),
     *("AWS_REGION=eu-central-1", "DB_NAME=shop_production", "X=redis://cache:6379/0", "X=https://example.com/api/v1"),
+    *("X=/tmp/tmp7x3k_9qa/data", "CACHE_HOST=cache.k8s.local"),
     *("X=en_US.UTF-8", "X=Europe/Berlin", "AUTH_ENABLED=true", "X=short", "TOKEN="),
 )
 DOUBTFUL = (
     *("DB_PASSWORD=production", "DB_PASSWORD=admin", "PIN=1234", "SECRET=/var/lib/shop", "X=sunshine", "X=12345678"),
     *("X=/k3J9xQ2mZp/Ab8", "DB_NAME=k3J9xQ2mZp", "X=https://ntfy.test/topic", "X=redis://:sunshine@cache"),
-    *("DB_USER=shop:sunshine", "X=https://example.com?k=v", "SLACK_WEBHOOK=https://example.com"),
+    *(
+        "X=/hooks/9f8e7d6c5b4a",
+        "DB_USER=shop:sunshine",
+        "X=https://example.com?k=v",
+        "SLACK_WEBHOOK=https://example.com",
+    ),
 )
 
 

@@ -133,6 +133,9 @@ def _list_forms(secret: str) -> Iterator[_Form]:
     for written in {data, cleaned.encode(), re.sub("\ufffd+", "\ufffd", cleaned).encode(), *escaped}:
         for step in decode_in_steps(written):
             yield _Form(step, is_word=len(step) < SHORTEST)
+            # With their neighbours in a line, these signs at either end may look like an escape, and be decoded.
+            if len(inner := step.strip(b"\\'\" ")) >= SHORTEST:
+                yield _Form(inner)
     for digits in (data.hex(), data.hex(" "), data.hex(":")):
         yield from (_Form(digits.encode()), _Form(digits.upper().encode()))
     yield from _list_base64_forms(data)

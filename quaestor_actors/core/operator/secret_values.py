@@ -39,9 +39,11 @@ _COMMON: Final = re.compile(
     r"|(?:localhost|\d{1,3}(?:\.\d{1,3}){3}|\[::1?\])?(?::\d{1,5})?|\d{1,5}(?:\.\d{1,3})?(?:ms|[smhd]|[kmg]i?b?)?",
     re.IGNORECASE,
 )
-_WORD: Final = r"(?:[A-Z]?[a-z]{1,15}+\d{0,4}+|[A-Z]{1,5}+|\d{1,5}+[a-z]?+)(?![A-Za-z0-9])"
+_WORD: Final = r"(?:[A-Z]?[a-z]{1,15}+\d{0,4}+|[A-Z]{1,5}+|[a-z0-9]{1,5}+)(?![A-Za-z0-9])"
 _WORDS: Final = re.compile(rf"[./~]*+{_WORD}(?:[-_.,:/ ]++{_WORD})*+/?")
 _PATH: Final = re.compile(r"(?:~|\.{1,2})?/|[\w./-]+\.(?:ya?ml|json|toml|ini|conf|log|pem|crt|db|sock|txt|py|js)$")
+_LOWER_CASE_PATH: Final = re.compile(r"(?:/[._-]*+[a-z0-9]{1,11}+(?:[._-]++[a-z0-9]{1,11}+)*+[._-]*+){2,}+/?")
+"""Its names need not be words, as those of temporary directories. They are too short for tokens."""
 _ADDRESS: Final = re.compile(
     r"(?:jdbc:)?(?P<scheme>[a-z][a-z0-9+]*+)://(?P<host>[a-z0-9_.,:\[\]-]*+)(?P<path>/[^?#@]*+)?", re.ASCII
 )
@@ -91,7 +93,7 @@ def _is_harmless(name: str, value: str) -> bool:
         return True
     if _tells_secret(name):
         return False
-    if len(value) < SHORTEST or _COMMON.fullmatch(value):
+    if len(value) < SHORTEST or _COMMON.fullmatch(value) or _LOWER_CASE_PATH.fullmatch(value):
         return True
     if (address := _ADDRESS.fullmatch(value)) is not None:
         # The path of a webhook is its password, also if it is made of words.
