@@ -214,6 +214,24 @@ def test__too_many_connections__further_ones_are_closed(start: Start, monkeypatc
     assert dns.query.tcp(question, "127.0.0.1", port=asked.port, timeout=DEADLINE_S).answer, "none is open any more"
 
 
+def test__too_many_waiting_questions__further_ones_are_dropped(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "QUESTIONS_AT_ONCE", 1)
+    asked = start()
+    first, dropped, later = (dns.message.make_query("Worker.quaestor", "SRV", id=each).to_wire() for each in range(3))
+    with socket.socket(type=socket.SOCK_DGRAM) as client:
+        client.settimeout(DEADLINE_S)
+        client.connect(("127.0.0.1", asked.port))
+        # It waits for the first view.
+        client.send(first)
+        client.send(dropped)
+        # By this answer the server has read both.
+        dns.query.tcp(dns.message.make_query("quaestor", "SOA"), "127.0.0.1", port=asked.port, timeout=DEADLINE_S)
+        asked.running.register()
+        assert dns.message.from_wire(client.recv(512)).id == 0
+        client.send(later)
+        assert dns.message.from_wire(client.recv(512)).id == 2
+
+
 def test__an_idle_connection__is_closed(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "IDLE_S", 0.001)
     with socket.create_connection(("127.0.0.1", start().port), DEADLINE_S) as idle:

@@ -341,12 +341,15 @@ def test__tls__serves_clients_that_trust_the_certificate_and_refuses_plain_text(
     assert refusal.value.code() is grpc.StatusCode.UNAVAILABLE
 
 
+@pytest.mark.parametrize("is_named", [True, False], ids=["caCertificateFile", "roots of the system"])
 def test__mutual_tls__requires_a_client_certificate(
-    start: Start, authority: Authority, monkeypatch: pytest.MonkeyPatch
+    start: Start, authority: Authority, monkeypatch: pytest.MonkeyPatch, *, is_named: bool
 ) -> None:
-    monkeypatch.setenv("SSL_CERT_FILE", authority.root_file)
+    if not is_named:
+        monkeypatch.setenv("SSL_CERT_FILE", authority.root_file)
     certificate, key = authority.issue("localhost")
-    running = start(certificate=certificate, private_key_file=key, enforce_mutual_tls=True)
+    roots = authority.root_file if is_named else None
+    running = start(certificate=certificate, private_key_file=key, enforce_mutual_tls=True, ca_certificate_file=roots)
     running.serve()
     nameless = grpc.ssl_channel_credentials(root_certificates=authority.root_pem)
     with pytest.raises(grpc.RpcError) as refusal:

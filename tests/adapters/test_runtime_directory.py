@@ -12,6 +12,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
+from support.other_user import NOBODY, needs_root
 
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import (
@@ -71,6 +72,23 @@ def test__directory_that_others_can_write__is_refused(tmp_path: Path, mode: int)
     open_to_all.chmod(mode)
     with pytest.raises(OperationError, match="only this user can write"):
         runtime_directory.make_private(open_to_all)
+
+
+@needs_root
+def test__directory_of_another_user__is_refused(tmp_path: Path) -> None:
+    foreign = runtime_directory.make_private(tmp_path / "foreign")
+    os.chown(foreign, NOBODY, NOBODY)
+    with pytest.raises(OperationError, match=f"it belongs to uid {NOBODY}"):
+        runtime_directory.make_private(foreign)
+
+
+def test__link_at_the_temporary_name_of_a_file__is_not_followed(tmp_path: Path) -> None:
+    other, path = tmp_path / "other", tmp_path / "file"
+    other.write_text("kept")
+    (tmp_path / f".file.{os.getpid()}").symlink_to(other)
+    write_atomically(path, "new")
+    assert (other.read_text(), path.read_text()) == ("kept", "new")
+    assert sorted(tmp_path.iterdir()) == [path, other], "the link had the temporary name"
 
 
 def test__link_in_place_of_the_directory__is_refused(tmp_path: Path) -> None:

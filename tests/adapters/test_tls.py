@@ -293,16 +293,18 @@ def test__client__uses_new_files_for_the_next_connection(side: Side, ours: Autho
     assert side.accepts(port, **named)
 
 
-def test__https_client__presents_its_certificate(side: Side, ours: Authority, theirs: Authority) -> None:
+def test__https_client__presents_its_certificate_and_checks_the_servers(
+    side: Side, ours: Authority, theirs: Authority
+) -> None:
     spec = spec_of(ours.issue("localhost"), mutual=True)
     port = side.listen(server_certificate(spec, ca_certificate_file=ours.root_file))
 
-    def greeting(**files: Any) -> bytes:
+    def greeting(name: str = "localhost", **files: Any) -> bytes:
         context = client_context(**files)
         context.set_alpn_protocols(["h2"])
         with (
             socket.create_connection(("127.0.0.1", port), DEADLINE_S) as plain,
-            context.wrap_socket(plain, server_hostname="localhost") as secure,
+            context.wrap_socket(plain, server_hostname=name) as secure,
         ):
             return secure.recv(1)
 
@@ -311,6 +313,8 @@ def test__https_client__presents_its_certificate(side: Side, ours: Authority, th
     assert client_context(**known) is client_context(**known)
     with pytest.raises(OSError, match="CERTIFICATE_VERIFY_FAILED"):
         greeting(ca_certificate_file=theirs.root_file)
+    with pytest.raises(OSError, match="Hostname mismatch"):
+        greeting("elsewhere", **known)
 
 
 def wrong_files(ours: Authority, folder: Path) -> list[tuple[tuple[str, str], str]]:

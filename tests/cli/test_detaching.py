@@ -41,3 +41,4 @@ def test__detach__exit_code_follows_the_start_of_the_launcher(tmp_path: Path, fa
     answer = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=20, check=False)
     assert (answer.returncode, answer.stdout) == (code, "")
     assert said in answer.stderr
+    assert (tmp_path / "log" / "demo" / "launcher.log").stat().st_mode & 0o777 == 0o600

@@ -18,7 +18,7 @@ from support.profiles import examples
 
 from quaestor_actors.cli.commands.importing import KINDS
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.importing.source import MOST_BYTES, Sources
+from quaestor_actors.importing.source import MOST_BYTES
 
 SAMPLES = {
     "supervisord": "; gr\u00fcn\n[program:web]\ncommand=sleep 9\n",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from dataclasses import dataclass
+from ipaddress import ip_network
 from pathlib import Path
 
 from support.tiny_actors import Parent
@@ -26,7 +27,12 @@ class TinySystem:
 
 def launch(directory: Path, port: int) -> None:
     """Start the system, print its actor's address, and shut it down when standard input ends."""
-    settings.configure(cookie=COOKIE, log_path=directory / "system.log", pid_path=directory / "admin.pid")
+    settings.configure(
+        cookie=COOKIE,
+        log_path=directory / "system.log",
+        pid_path=directory / "admin.pid",
+        interface=settings.Interface(networks=(ip_network(settings.LOOPBACK),)),
+    )
     system = actor_system.start_system(port)
     address = system.createActor(Parent)
     sys.stdout.write(format_address(address) + "\n")

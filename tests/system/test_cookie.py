@@ -19,6 +19,7 @@ def test__first_start__creates_a_lasting_cookie(tmp_path: Path) -> None:
     assert len(cookie) == 32
     assert path.stat().st_mode & 0o777 == 0o600
     assert load_or_create_cookie(path) == load_cookie(path) == cookie
+    assert load_or_create_cookie(tmp_path / "other") != cookie
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o602])
@@ -77,3 +78,12 @@ def test__environment__comes_first_and_members_do_not_inherit_it(
     assert load_or_create_cookie(tmp_path / "cookie") == b"\x07" * 32
     assert COOKIE_VARIABLE not in os.environ
     assert not (tmp_path / "cookie").exists()
+
+
+@pytest.mark.parametrize("digits", ["", "07", "07" * 33, "xy" * 32])
+def test__environment_without_a_whole_cookie__is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, digits: str
+) -> None:
+    monkeypatch.setenv(COOKIE_VARIABLE, digits)
+    with pytest.raises(OperationError, match="must be 64 hexadecimal digits"):
+        load_or_create_cookie(tmp_path / "cookie")

@@ -127,6 +127,35 @@ def test__many_senders__are_forgotten_in_time_and_number() -> None:
     assert len(receiver._seen) == 1
 
 
+def test__frames_of_any_senders__have_their_own_nonces_and_each_counts() -> None:
+    clock = Clock()
+    receiver = Sealer(COOKIE, clock)
+    frames = [sender.seal(Kind.DATA, b"", ME) for sender in pair(clock) for _ in range(2)]
+    assert len({frame[1 : 1 + sealing.NONCE_BYTES] for frame in frames}) == 4
+    assert [receiver.open(frame, ME).is_repeated for frame in frames] == [False] * 4
+
+
+def test__a_sender__is_remembered_while_its_last_frame_is_fresh() -> None:
+    clock = Clock()
+    sender, receiver = pair(clock)
+    for _ in range(2):
+        frame = sender.seal(Kind.DATA, b"", ME)
+        receiver.open(frame, ME)
+        clock.now += sealing.MAX_AGE_S - 1
+    # A new sender makes the receiver forget silent ones.
+    receiver.open(Sealer(COOKIE, clock).seal(Kind.DATA, b"", ME), ME)
+    assert receiver.open(frame, ME).is_repeated
+
+
+def test__an_old_message_with_the_awaited_tag__does_not_pass_as_an_answer() -> None:
+    clock = Clock()
+    sender, receiver = pair(clock)
+    frame = sender.seal(Kind.DATA, b"tag", ME)
+    clock.now += sealing.MAX_AGE_S + 1
+    with pytest.raises(LateFrameError):
+        receiver.open(frame, ME, awaited=b"tag")
+
+
 def test__epoch_clock__follows_the_wall_clock_and_never_goes_back() -> None:
     wall, boot = Clock(), Clock()
     clock = EpochClock(wall, boot)

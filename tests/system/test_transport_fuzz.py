@@ -5,7 +5,7 @@ from __future__ import annotations
 import pickle
 import socket
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import count
 from pathlib import Path
 from random import Random
@@ -25,7 +25,7 @@ from support.waiting import wait_until
 from quaestor_actors.system.network.actor_system import Connection
 from quaestor_actors.system.network.frames import to_wire
 from quaestor_actors.system.network.sealing import Kind, RejectedFrameError, Sealer
-from quaestor_actors.system.network.transport import SealedTCPTransport
+from quaestor_actors.system.network.transport import MAX_UNFINISHED, SealedTCPTransport
 
 GONE = b"127.0.0.1:9"
 
@@ -150,7 +150,7 @@ def test__genuine_frames_many_times__count_once_each(target: Target) -> None:
 
 
 def test__many_half_open_connections__do_not_block_others(target: Target) -> None:
-    peers = []
+    peers, before = [], sum(target.descriptors())
     try:
         for number in range(400):
             peers.append(socket.create_connection(("127.0.0.1", target.port), timeout=5))
@@ -158,10 +158,24 @@ def test__many_half_open_connections__do_not_block_others(target: Target) -> Non
                 peers[-1].sendall(b"4000000>" if number % 4 == 1 else b"1")
             if number % 40 == 0:
                 assert target.counts() == []
+                # Some connections between the actors may have opened since.
+                assert sum(target.descriptors()) <= before + MAX_UNFINISHED + 10
     finally:
         for peer in peers:
             peer.close()
     target.check_alive()
+
+
+def test__genuine_frame_from_another_network__is_not_delivered(target: Target) -> None:
+    sealer = Sealer(COOKIE)
+    for number, source in enumerate(("127.0.0.2", "127.0.0.1")):
+        with (
+            socket.create_connection(("127.0.0.1", target.port), timeout=10, source_address=(source, 0)) as peer,
+            suppress(ConnectionError),
+        ):
+            peer.sendall(target.sealed(sealer, Count(number)))
+            peer.recv(1)
+    assert target.counts() == [1]
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,83 @@
+"""A launcher runs commands only for its own user, and a command goes only to a launcher of its user."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import psutil
+import pytest
+from support.other_user import connect_as_other, listen_as_other, needs_root
+
+from quaestor_actors.cli import handover
+
+LAUNCHER = """
+import select, sys
+from functools import partial
+from pathlib import Path
+from quaestor_actors.cli.command_server import LoadedCode, serve
+from quaestor_actors.system.guardian.command_door import CommandDoor
+
+commands = CommandDoor(Path(sys.argv[1]), partial(serve, code=LoadedCode(), cluster="demo"))
+commands.keep()
+print("listens", flush=True)
+while 0 not in (ready := select.select([0, *commands.fds], [], [])[0]):
+    commands.take(ready)
+"""
+
+pytestmark = needs_root
+
+
+@pytest.fixture
+def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return the place where commands look for a launcher."""
+    monkeypatch.setenv("QUAESTOR_RUNTIME_DIR", str(tmp_path))
+    (tmp_path / "demo").mkdir()
+    return tmp_path / "demo" / handover.SOCKET_NAME
+
+
+@pytest.fixture
+def launcher(path: Path) -> Iterator[psutil.Process]:
+    command = [sys.executable, "-P", "-c", LAUNCHER, str(path)]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        assert process.stdout.readline() == b"listens\n"
+        yield psutil.Process(process.pid)
+
+
+def is_accepted(client: socket.socket) -> bool:
+    """Offer a command, and return whether the launcher is ready to run it."""
+    client.settimeout(20)
+    with suppress(ConnectionError):
+        handover._send(client, ["status"])
+        return client.recv(64).startswith(handover.READY)
+    return False
+
+
+def is_other_user_accepted(path: Path) -> bool:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as client:
+        connect_as_other(client, path)
+        return is_accepted(client)
+
+
+def test__command_of_another_user__is_refused_as_the_first_and_as_a_later_one(
+    launcher: psutil.Process, path: Path
+) -> None:
+    assert path.stat().st_mode & 0o777 == 0o600
+    assert not is_other_user_accepted(path)
+    assert launcher.children() == [], "the launcher forks nothing for it"
+    with socket.socket(fileno=handover._connected().detach()) as own:
+        assert is_accepted(own)
+        assert not is_other_user_accepted(path)
+
+
+def test__launcher_of_another_user__gets_no_command(path: Path) -> None:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as server:
+        listen_as_other(server, path)
+        assert handover._connected() is None
+        server.settimeout(0)
+        with server.accept()[0] as tried:
+            assert tried.recv(1) == b""
