@@ -12,8 +12,10 @@ from mutants.faults_of_dns import FAULTS_OF_DNS
 from mutants.faults_of_etcd import FAULTS_OF_ETCD
 from mutants.faults_of_former_configurations import FAULTS_OF_FORMER_CONFIGURATIONS
 from mutants.faults_of_founding import FAULTS_OF_FOUNDING
+from mutants.faults_of_guards import FAULTS_OF_GUARDS
 from mutants.faults_of_histories import FAULTS_OF_HISTORIES
 from mutants.faults_of_hosts import FAULTS_OF_HOSTS
+from mutants.faults_of_jobs import FAULTS_OF_JOBS
 from mutants.faults_of_logs import FAULTS_OF_LOGS
 from mutants.faults_of_members import FAULTS_OF_MEMBERS
 from mutants.faults_of_messages import FAULTS_OF_MESSAGES
@@ -52,6 +54,8 @@ FAULTS = (
     *FAULTS_OF_DNS,
     *FAULTS_OF_ETCD,
     *FAULTS_OF_FOUNDING,
+    *FAULTS_OF_JOBS,
+    *FAULTS_OF_GUARDS,
     *FAULTS_OF_HISTORIES,
     *FAULTS_OF_STATES,
     *FAULTS_OF_THE_SDK,

@@ -129,4 +129,32 @@ FAULTS_OF_DNS = (
         new="    if found:\n",
         tests=("tests/adapters/test_addresses.py",),
     ),
+    Fault(
+        name="dns: refused connections stay counted",
+        file="adapters/dns/server.py",
+        old="self._open -= 1",
+        new="self._open -= is_accepted",
+        tests=("tests/adapters/test_dns_server.py",),
+    ),
+    Fault(
+        name="dns: any number of questions may wait",
+        file="adapters/dns/server.py",
+        old="self._waiting < QUESTIONS_AT_ONCE",
+        new="True",
+        tests=("tests/adapters/test_dns_server.py",),
+    ),
+    Fault(
+        name="dns: answered questions stay counted",
+        file="adapters/dns/server.py",
+        old="self._waiting -= 1",
+        new="pass",
+        tests=("tests/adapters/test_dns_server.py",),
+    ),
+    Fault(
+        name="dns: any number of connections are served",
+        file="adapters/dns/server.py",
+        old="self._open <= CONNECTIONS",
+        new="True",
+        tests=("tests/adapters/test_dns_server.py",),
+    ),
 )

@@ -71,4 +71,11 @@ FAULTS_OF_STATES = (
         new="                        pass\n",
         tests=_FOLLOWERS,
     ),
+    Fault(
+        name="states: transact does not depend on a missing key that it only read",
+        file="cluster/draft.py",
+        old="else 0 for key in self._values}",
+        new="else 0 for key in self._values if key in self._entries or key in self._assigned}",
+        tests=("tests/peers/test_states.py",),
+    ),
 )

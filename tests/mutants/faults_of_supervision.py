@@ -310,4 +310,11 @@ FAULTS_OF_SUPERVISION = (
         new="    if False:",
         tests=_TREE,
     ),
+    Fault(
+        name="trial: a crash from before a change fails it",
+        file="core/agent/trial.py",
+        old=" and member.failed_at >= since:",
+        new=":",
+        tests=("tests/core/test_trial.py",),
+    ),
 )

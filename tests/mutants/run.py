@@ -36,7 +36,7 @@ JOBS = 2
 MEMORY = ROOT / ".pytest_cache" / "mutants"
 """Holds a cache of pytest's for each fault."""
 
-_FIRST_FAILURE = re.compile(r"^(?:FAILED|ERROR) (?:\S+/)?(\S+)", re.MULTILINE)
+_FIRST_FAILURE = re.compile(r"^(?:FAILED|ERROR) (?:[^\s:]+/)?(\S+)", re.MULTILINE)
 _BROKEN_CONFTEST = re.compile(r"^ImportError while loading conftest '(?:\S+/)?(\S+)'", re.MULTILINE)
 """The fault is in the way of all tests of a folder; pytest takes that for wrong usage."""
 

@@ -158,8 +158,12 @@ def test__many_half_open_connections__do_not_block_others(target: Target) -> Non
                 peers[-1].sendall(b"4000000>" if number % 4 == 1 else b"1")
             if number % 40 == 0:
                 assert target.counts() == []
-                # Some connections between the actors may have opened since.
-                assert sum(target.descriptors()) <= before + MAX_UNFINISHED + 10
+        # The actor accepts connections in their order, so it has accepted all when it answers on this one.
+        peers.append(socket.create_connection(("127.0.0.1", target.port), timeout=20))
+        peers[-1].sendall(target.sealed(Sealer(COOKIE), Count(1)))
+        assert peers[-1].recv(1)
+        # Some connections between the actors may have opened, too.
+        assert sum(target.descriptors()) <= before + MAX_UNFINISHED + 10
     finally:
         for peer in peers:
             peer.close()
