@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import os
-import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
+import psutil
 import pytest
 from support.ports import free_port
+from support.processes import is_alive
 from support.tiny_system import COOKIE, TinySystem
 from support.waiting import wait_until
 
@@ -32,15 +34,17 @@ def tiny_system(tmp_path: Path) -> Iterator[TinySystem]:
         address = launcher.stdout.readline().strip()
         assert address, "the actor system did not start"
         admin_pid = int((tmp_path / "admin.pid").read_text().split()[0])
+        admin = psutil.Process(admin_pid)
         try:
             yield TinySystem(admin_port=port, admin_pid=admin_pid, parent_address=address, directory=tmp_path)
             launcher.stdin.close()
             launcher.wait(30)
-            wait_until(lambda: not Path(f"/proc/{admin_pid}").exists(), timeout_s=10, what="the admin to end")
+            # It is an orphan, and some init processes take seconds to reap one.
+            wait_until(lambda: not is_alive(admin), timeout_s=10, what="the admin to end")
         finally:
             launcher.kill()
-            if Path(f"/proc/{admin_pid}").exists():
-                os.kill(admin_pid, signal.SIGKILL)
+            with suppress(psutil.NoSuchProcess):
+                admin.kill()
 
 
 @pytest.fixture

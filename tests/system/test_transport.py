@@ -12,6 +12,7 @@ from pathlib import Path
 import psutil
 import pytest
 from support.hostile_frames import attack
+from support.processes import is_alive
 from support.tiny_actors import AskPids, BornDead, Echo, FifoReady, Pids, WatchFifo
 from support.tiny_system import COOKIE, TinySystem
 from support.waiting import wait_until
@@ -101,8 +102,7 @@ def test__a_killed_parent__takes_its_child_with_it(tiny_system: TinySystem, conn
 def test__a_killed_admin__takes_everything_and_frees_its_port(tiny_system: TinySystem, connection: Connection) -> None:
     processes = system_processes(tiny_system, connection)
     os.kill(tiny_system.admin_pid, signal.SIGKILL)
-    _, alive = psutil.wait_procs(processes, timeout=5)
-    assert not alive
+    wait_until(lambda: not any(map(is_alive, processes)), timeout_s=5, what="all actors to end")
     assert not any(
         listening.laddr.port == tiny_system.admin_port
         for listening in psutil.net_connections("tcp4")
