@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from support.installed_copy import install
+
+from quaestor_actors.cli.asking.restart_due import is_restart_due
+from quaestor_actors.files import running_code
 
 PROGRAM = """
 import os, shutil, subprocess, sys
@@ -16,6 +21,7 @@ from quaestor_actors.files import running_code
 
 package = Path(running_code.DIRECTORY)
 assert str(package) == sys.argv[1]
+running_code._ON_DISK = sys.argv[2]
 running_code.keep()
 assert running_code.build_command("quaestor_actors.one.program")[-2] == "-m"
 
@@ -40,7 +46,10 @@ os.wait()
 """
 
 
-def test__changed_and_removed_files__modules_programs_and_data_are_those_of_the_start(tmp_path: Path) -> None:
+@pytest.mark.parametrize("disk", ["", "missing"], ids=["on a disk", "in memory"])
+def test__changed_and_removed_files__modules_programs_and_data_are_those_of_the_start(
+    tmp_path: Path, disk: str
+) -> None:
     package = install(tmp_path)
     (package / "one" / "deeper").mkdir(parents=True)
     for name in ("__init__", "changed", "deeper/__init__", "deeper/removed"):
@@ -50,7 +59,7 @@ def test__changed_and_removed_files__modules_programs_and_data_are_those_of_the_
         "import sys, quaestor_actors.one.changed as c; print(__name__, c.VERSION, sys.argv[1:])"
     )
     ended = subprocess.run(
-        [sys.executable, "-P", "-c", PROGRAM, package],
+        [sys.executable, "-P", "-c", PROGRAM, package, tmp_path / disk],
         env={**os.environ, "PYTHONPATH": str(tmp_path)},
         capture_output=True,
         text=True,
@@ -58,3 +67,28 @@ def test__changed_and_removed_files__modules_programs_and_data_are_those_of_the_
         check=False,
     )
     assert (ended.stdout.strip(), ended.stderr) == ("1 1 b'old' __main__ 1 ['word']", "")
+
+
+OLD_LAUNCHER = """
+import fcntl, mmap, sys
+lock, library = open(sys.argv[1], "w"), open(sys.argv[2])
+fcntl.lockf(lock, fcntl.LOCK_EX)
+loaded = mmap.mmap(library.fileno(), 0, access=mmap.ACCESS_READ)
+print(flush=True)
+sys.stdin.read()
+"""
+
+
+@pytest.mark.parametrize("is_from_here", [True, False])
+def test__launcher_of_0_2_0__needs_a_restart_if_it_runs_from_this_installation(
+    tmp_path: Path, *, is_from_here: bool
+) -> None:
+    record = tmp_path / "system.json"
+    record.write_text(json.dumps({"admin_port": 1, "root_address": "127.0.0.1:2", "logs": "/var/log/quaestor/shop"}))
+    library = running_code.__file__ if is_from_here else record
+    # The tests' own Python may lie in the checkout.
+    python = "/usr/bin/python3" if Path("/usr/bin/python3").exists() else pytest.skip("no Python of the distribution")
+    command = [python, "-I", "-c", OLD_LAUNCHER, tmp_path / "launcher.lock", library]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as launcher:
+        launcher.stdout.readline()
+        assert is_restart_due(tmp_path) is is_from_here

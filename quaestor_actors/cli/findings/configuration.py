@@ -85,7 +85,7 @@ def _of_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
         actors_at = endpoint.interface.address
         wanted.append((f"the actors of {endpoint.name}", actors_at, endpoint.port()))
     own = {process.pid for process in processes.find_marked(f"{directory}/")}
-    admin = runtime_directory.read_admin(directory)
+    admin = runtime_directory.running_admin(directory)
     for who, host, port in wanted:
         if not ports.is_taken(host, port):
             continue
