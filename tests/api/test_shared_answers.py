@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from dataclasses import replace
 from pathlib import Path
 from threading import Semaphore
 from typing import Any
@@ -64,6 +65,15 @@ def test__different_questions__have_different_answers() -> None:
         ]
 
     assert asyncio.run(ask()) == [["a"], ["b"]]
+
+
+def test__tokens_for_different_agents__have_different_answers() -> None:
+    async def ask() -> list[Any]:
+        answer = shared(lambda one: {"agents": one.token.agents})
+        limited = replace(asked(), token=token_of("team", "another token", Permission.READ, ["Web"]))
+        return [json.loads(each.body)["agents"] for each in await asyncio.gather(answer(asked()), answer(limited))]
+
+    assert asyncio.run(ask()) == [[], ["Web"]]
 
 
 def test__remark_beside_the_data__is_in_the_document() -> None:
