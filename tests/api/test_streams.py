@@ -99,7 +99,7 @@ def test__stream__ends_with_its_token(cluster: Cluster, api: ApiClient, path: st
         away = tokens.rename(tokens.with_name("away"))
         try:
             pid = restart(cluster)
-            assert not re.search(rf"\bpid\W+{pid}\b", response.read().decode())
+            assert not any(re.search(rf"\bpid\W+{pid}\b", line.decode()) for line in response)
         finally:
             away.rename(tokens)
 
