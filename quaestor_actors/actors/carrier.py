@@ -20,7 +20,6 @@ from quaestor_actors.actors.messages.supervision import (
     Carry,
     Crashed,
     Discard,
-    HeldUp,
     Identity,
     Ready,
     StartCarrier,
@@ -29,9 +28,6 @@ from quaestor_actors.actors.messages.supervision import (
     ToCarried,
 )
 from quaestor_actors.adapters.machine import file_limit
-
-HOLDS_UP_S = 2.0
-"""An actor that waits so long for one answer of a name service gets a process of its own: it may be down for hours."""
 
 Part = TypeVar("Part")
 
@@ -206,5 +202,3 @@ class Carrier(ProcessActor):
             actor.log.exception("crashed: %s", reason)
             self.post(self.parent, Crashed(identity=actor.identity, reason=reason))
             self.discard(actor)
-        if (waited_s := self.outside.take_slowest_lookup_s()) >= HOLDS_UP_S:
-            self.post(self.parent, HeldUp(identity=actor.identity, waited_s=waited_s))

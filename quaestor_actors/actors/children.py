@@ -30,6 +30,7 @@ from quaestor_actors.actors.messages.supervision import (
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.tree import child_actors
 from quaestor_actors.core.tree.child_actors import ActorState, ChildSpec, SupervisorState
+from quaestor_actors.core.tree.hang_detection import ProcessActivity
 
 WAKE_KEY = "children"
 
@@ -128,6 +129,15 @@ class Children:
         if child is not None and child.owes_answer:
             self._apply(child_actors.ChildAnswered(name=name, incarnation=child.incarnation))
 
+    def ask(self, name: str) -> None:
+        """Ask a child now whether it works, unless it owes an answer already."""
+        self._apply(child_actors.AnswerWanted(name=name))
+
+    def activity(self, name: str) -> ProcessActivity | None:
+        """Return what the process of a child does now; None: it has none."""
+        watched = self._process_of(name)
+        return None if watched is None else self._owner.outside.activity_of(watched.process)
+
     def address(self, name: str) -> ActorAddress | CarriedAddress | None:
         """Return the address of a running child, or None."""
         child = self.state.children.get(name)
@@ -192,6 +202,8 @@ class Children:
                 self._owner.send(self._addresses[name], AskWhetherItWorks())
             case child_actors.KillChild(name=name, incarnation=incarnation):
                 self._kill(name, incarnation)
+            case child_actors.AbandonChild(name=name, incarnation=incarnation):
+                self._abandon(name, incarnation)
             case child_actors.GiveUp(reason=reason):
                 raise GaveUpError(reason)
             case child_actors.ReportAllStopped():
@@ -230,6 +242,13 @@ class Children:
         if process := self._processes.get(name):
             self._owner.log.warning("actor %s (pid %d) missed its deadline: killed", name, process.process.pid)
             self._owner.outside.processes.kill(process)
+
+    def _abandon(self, name: str, incarnation: int) -> None:
+        pid = self._processes[name].process.pid
+        self._owner.log.warning(
+            "actor %s (pid %d) was killed, and has not ended: the tree continues without it", name, pid
+        )
+        self._exited(name, incarnation)
 
 
 class GaveUpError(Exception):

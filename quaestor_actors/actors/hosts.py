@@ -14,7 +14,7 @@ from typing import Any
 
 from thespian.actors import ActorAddress, ActorSystemConventionUpdate
 
-from quaestor_actors.actors import records
+from quaestor_actors.actors import event_ring, records
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.event_ring import EventRing
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
@@ -45,6 +45,8 @@ from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts import finding, inquiry, membership
 from quaestor_actors.core.hosts.inquiry import Inquiry
 from quaestor_actors.core.hosts.membership import Host, HostState, Membership
+from quaestor_actors.files import bounded
+from quaestor_actors.files.bounded import UnresponsiveError
 
 POLL_S = 5.0
 """The time between two status requests to each host. Commands show the last answer when a host is lost."""
@@ -97,7 +99,7 @@ class HostsActor(ProcessActor):
             case PassedOn(request=HostsRequest() as request):
                 self._ask(request, message.reply_to)
             case PassedOn(request=EventsRequest() | OutputRequest() as request):
-                self.send(message.reply_to, self._read_records(request))
+                self._send_records(request, message.reply_to)
             case PassedOn(request=FindElsewhere() as request):
                 self._find(request, message.reply_to)
             case StatusReply() | CommandReply() | ScaleReply() | LoadsReply() | ConfigurationReply():
@@ -114,14 +116,21 @@ class HostsActor(ProcessActor):
         """Ask all hosts for their status, or stop waiting for answers."""
         if key == "poll":
             self._poll()
+        elif key == event_ring.WAKE_KEY:
+            self._ring.write(())
         else:
             self._send_replies()
 
-    def _read_records(self, request: EventsRequest | OutputRequest) -> EventsReply | OutputReply:
-        reply = records.answer(self._logs, request)
-        if isinstance(reply, EventsReply):
-            return reply
-        return records.mask_output(reply, kept_secrets.values_in(self._directory))
+    def _send_records(self, request: EventsRequest | OutputRequest, reply_to: ActorAddress) -> None:
+        try:
+            reply = bounded.read(self._logs, records.answer, self._logs, request)
+        except UnresponsiveError as error:
+            # The host that asks then reports that this one has not answered.
+            self.log.warning("no records are sent: %s", error)
+            return
+        if isinstance(reply, OutputReply):
+            reply = records.mask_output(reply, kept_secrets.values_in(self._directory))
+        self.send(reply_to, reply)
 
     def _start(self, message: StartHosts, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from quaestor_actors.actors.messages.view import HostView, LoadView, MemberView, TreeView
+from quaestor_actors.actors.messages.view import UNKNOWN, HostView, LoadView, MemberView, TreeView
 from quaestor_actors.adapters.machine.host_usage import HostUsage
 from quaestor_actors.adapters.members.session_usage import Total
 from quaestor_actors.core.agent.restart_kind import KINDS
@@ -96,9 +96,9 @@ def _of_members(tree: TreeView, tally: Tallies) -> Iterator[Family]:
         "quaestor_members",
         "Members of an agent by state.",
         [
-            Sample((("agent", agent.agent), ("state", state.value)), count[agent.agent, state.value])
+            Sample((("agent", agent.agent), ("state", state)), count[agent.agent, state])
             for agent in tree.agents
-            for state in MemberState
+            for state in (*(each.value for each in MemberState), UNKNOWN)
         ],
     )
     members = sorted(tree.members, key=lambda member: (_agent_of(member), _number_of(member)))

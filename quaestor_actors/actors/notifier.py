@@ -15,7 +15,7 @@ from typing import Any
 
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors import present_troubles
+from quaestor_actors.actors import event_ring, present_troubles
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.event_ring import EventRing
 from quaestor_actors.actors.messages.hosts import EVERY_HOST, HostsReply, HostsRequest
@@ -104,6 +104,8 @@ class Notifier(ProcessActor):
             case ["look"]:
                 self._ask_hosts()
                 self._look()
+            case [event_ring.WAKE_KEY]:
+                self._ring.write(())
             case ["send"]:
                 self._send_due()
             case ["late", name]:

@@ -32,6 +32,7 @@ from quaestor_actors.adapters.machine.host_usage import HostUsage, host_usage
 from quaestor_actors.adapters.members.session_usage import UsageMeter
 from quaestor_actors.adapters.records.usage_ring import STEP_S, Sample, read_samples, write_samples
 from quaestor_actors.core.hosts.selector import spelled
+from quaestor_actors.files.bounded import UnresponsiveError
 
 MEASURE_S = 3.0
 """The time between two measurements while there are followers."""
@@ -195,7 +196,10 @@ class Observer:
     def _last_hour(self, request: UsageRequest) -> UsageReply:
         member = spelled(request.member, self._host.members)
         now = self._owner.outside.wall_clock()
-        samples = tuple((now - at, *sample) for at, sample in read_samples(self._logs, member, now))
+        try:
+            samples = tuple((now - at, *sample) for at, sample in read_samples(self._logs, member, now))
+        except UnresponsiveError as error:
+            return UsageReply(request_id=request.request_id, refusal=str(error))
         is_known = samples or member in self._host.members
         refusal = "" if is_known else f"there is no member {request.member!r}; name one, such as Worker/2"
         return UsageReply(request_id=request.request_id, samples=samples, refusal=refusal)

@@ -23,11 +23,11 @@ from quaestor_actors.adapters.machine.boot_clock import boot_clock
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import Ending, WatchedProcess, activity_of, awake_s
 from quaestor_actors.adapters.members.processor_waits import longest_wait_s
+from quaestor_actors.adapters.output.own_output import without_blocking
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 from quaestor_actors.serving import ports
-from quaestor_actors.serving.name_lookups import take_slowest_s
 from quaestor_actors.serving.ports import Holder
 
 P = ParamSpec("P")
@@ -107,7 +107,7 @@ def log_to_stderr(level: str = "info") -> None:
     This replaces Thespian's root logger, which sends every record to its logger process, at 1.5 ms a line.
     """
     root = logging.RootLogger(logging.getLevelNamesMapping()[level.upper()])
-    handler = logging.StreamHandler(sys.stderr)
+    handler = logging.StreamHandler(without_blocking(sys.stderr))
     handler.setFormatter(logging.Formatter(LOG_FORMAT))
     root.addHandler(handler)
     logging.root = root
@@ -146,8 +146,6 @@ class Outside:
     """How long this process has had something to do since its start."""
     longest_wait_s: Callable[[int], float] = longest_wait_s
     """How long a member has waited for a processor since its start."""
-    take_slowest_lookup_s: Callable[[], float] = take_slowest_s
-    """How long the slowest question to a name service has taken since the last call."""
     has_taken_all: Callable[[Any, ActorAddress], bool] = has_taken_all
     set_title: Callable[[str], None] = setproctitle
     """Sets the title of the actor's process, for ps and top."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from quaestor_actors.actors.messages.launcher import Changed
 from quaestor_actors.actors.messages.view import (
+    UNKNOWN,
     ActorView,
     AgentView,
     ConfigurationView,
@@ -88,7 +89,7 @@ def of_tree(views: LastViews, *, host: str, at: float) -> Found:
         # One message tells it for all members of an agent.
         if name in given_up:
             yield on_host(one.member, host)
-        elif one.job is not None:
+        elif one.job is not None and one.state != UNKNOWN:
             yield from _of_job(one, subject=on_host(one.member, host))
         else:
             yield from _of_member(one, views.agents.get(name), subject=on_host(one.member, host), at=at)
@@ -142,7 +143,7 @@ def _of_member(one: MemberView, agent: AgentView | None, *, subject: str, at: fl
         case "serving":
             if one.failures or at < one.since + STEADY_S:
                 yield subject
-        case "degraded":
+        case "degraded" | "unknown":
             yield trouble(IncidentKind.UNHEALTHY, one.failing_since or one.since, one.reason)
         case "pending" if agent is not None and agent.phase == "waiting" and agent.reason and not agent.waits_for:
             # This machine lacks something that its start needs.

@@ -13,6 +13,7 @@ from quaestor_actors.actors.messages.launcher import Changed
 from quaestor_actors.actors.messages.view import ActorView, AgentView, HostView, LocationView, MemberView, RegistryView
 from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.adapters.machine.standard_streams import open_missing
+from quaestor_actors.adapters.output.own_output import without_blocking
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli import handover
 from quaestor_actors.cli.loaded_code import LoadedCode
@@ -246,7 +247,7 @@ def run_cluster(
     open_missing()
     require_system_calls()
     running_code.keep()
-    narrator = Narrator(spec, console or LinesForPeople(sys.stderr))
+    narrator = Narrator(spec, console or LinesForPeople(without_blocking(sys.stderr)))
     environ = os.environ if environ is None else environ
     guardian = Guardian(
         spec,

@@ -60,7 +60,7 @@ def _is_asgi(app: Any) -> bool:
     """Return whether an application is asynchronous, or needs the three arguments of ASGI; WSGI has two."""
     is_object = not (inspect.isroutine(app) or inspect.isclass(app) or isinstance(app, partial))
     # Ask the object, not its class: Sentry's middleware chooses its method when it is made.
-    call = app.__call__ if is_object else app
+    call = app.__call__ if is_object and callable(app) else app
     if inspect.iscoroutinefunction(call):
         return True
     return _accepts(call, 3) and (not _accepts(call, 2) or inspect.iscoroutinefunction(inspect.unwrap(call)))

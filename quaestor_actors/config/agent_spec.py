@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -27,6 +28,8 @@ from quaestor_actors.core.spec import (
     ShutdownAction,
     StopSpec,
 )
+from quaestor_actors.files import bounded
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.folder_names import followed, release_of
 
 if TYPE_CHECKING:
@@ -165,6 +168,8 @@ def with_release(spec: AgentSpec, folder: Path, links: Mapping[str, str]) -> Age
         folder: the folder of the configuration, from `stable_name`.
         links: those in its path.
     """
+    if not links:
+        return spec
     # A new release does not concern etcd: it keeps its data, and reads changed certificates by itself.
     files = () if spec.agent_type == KEY_VALUE_STORE else _named_files(spec, folder, links)
     release = release_of(folder, spec.executable, spec.working_directory, *files, links=links)
@@ -177,5 +182,7 @@ def _named_files(spec: AgentSpec, folder: Path, links: Mapping[str, str]) -> Ite
     for word in shlex.split(spec.arguments):
         # Of `--config=app.toml` the value counts.
         name = word.rpartition("=")[2]
-        if name and os.path.exists(followed(str(start / name), links)):  # noqa: PTH110 - Path's raises where a folder may not be entered
-            yield str(start / name)
+        real = followed(str(start / name), links)
+        with suppress(UnresponsiveError):
+            if name and bounded.read(real, os.path.exists, real):
+                yield str(start / name)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 import yaml
@@ -62,7 +63,7 @@ from quaestor_actors.core.spec import (
 from quaestor_actors.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
     from pathlib import Path
 
     from quaestor_actors.core.configuration import Configuration
@@ -126,6 +127,7 @@ def load_cluster(
     host: str | None = None,
     is_tolerant: bool = False,
     former: Configuration | None = None,
+    find_in_force: Callable[[str], Configuration | None] | None = None,
 ) -> LoadedCluster:
     """Load a cluster, and the file of its balancer if it has a `LoadBalancer` agent without an executable.
 
@@ -137,6 +139,7 @@ def load_cluster(
         host: the name of this host, if the cluster has several; None: find it by the addresses of this machine.
         is_tolerant: run the parts that can run. Something that this machine lacks for one part is then only a warning.
         former: load this configuration, whatever is in the folder now.
+        find_in_force: returns the configuration in force of a cluster, for files that do not answer.
 
     Raises:
         ConfigError: with all faults of both files, in file order.
@@ -152,6 +155,8 @@ def load_cluster(
     root = with_current_keys(root, report, is_run=True)
     entries = _top_entries(root, report)
     section = _cluster_section(root, entries.get("clusterConfig"), report)
+    if find_in_force is not None and section.keys.name:
+        files.find_in_force = partial(find_in_force, section.keys.name)
     context = _Context(
         cluster=section.keys.name or "",
         hosts=read_hosts(section, chosen=host, report=report),

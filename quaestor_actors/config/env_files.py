@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING, Final
 from dotenv.parser import parse_stream
 
 from quaestor_actors.config.checks.private_file import Need, read_private_file
+from quaestor_actors.config.files import report_stand_in
 from quaestor_actors.config.yaml.report import Place
 from quaestor_actors.config.yaml.text import LINE_BREAK, place_at, text_in
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.folder_names import followed
-from quaestor_actors.files.paths import absolute
+from quaestor_actors.files.paths import absolute, require_answer
 from quaestor_actors.files.secret_file import ENV_FILE
 
 if TYPE_CHECKING:
@@ -72,6 +74,12 @@ class EnvFiles:
         self._files.watch(path)
         if path in self._files.secret_files:
             return self._files.take_secret_file(path, self._files.secret_files[path])
+        try:
+            require_answer(followed(path, self._files.links))
+        except UnresponsiveError as error:
+            if (in_force := self._files.in_force) is not None and path in in_force.secrets:
+                report_stand_in(error, place, self._report)
+                return self._files.take_secret_file(path, in_force.secrets[path])
         file = read_private_file(
             followed(path, self._files.links),
             ENV_FILE,

@@ -5,18 +5,22 @@ from __future__ import annotations
 import glob
 import hashlib
 import os
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.config.keys.variables import with_variables
 from quaestor_actors.config.locate import configuration_file, leading_file, warn_of_unread
 from quaestor_actors.config.yaml.document import document_of, read_bytes
+from quaestor_actors.config.yaml.report import Place, one_line
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, matches, usual_name
+from quaestor_actors.files import bounded
+from quaestor_actors.files.bounded import NO_ANSWER, UnresponsiveError
 from quaestor_actors.files.folder_names import links_in, stable_name, still_there
-from quaestor_actors.files.paths import absolute
+from quaestor_actors.files.paths import absolute, seems_to_exist
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Mapping
+    from collections.abc import Callable, Container, Mapping
 
     import yaml
 
@@ -25,6 +29,9 @@ if TYPE_CHECKING:
 
 class ConfigFiles:
     """The files in a folder. Each is read once, so everything that is made of them agrees."""
+
+    find_in_force: Callable[[], Configuration | None] | None = None
+    """Returns the configuration in force, whose copy stands in for a file that does not answer."""
 
     def __init__(self, directory: Path) -> None:
         """Read nothing yet.
@@ -65,16 +72,37 @@ class ConfigFiles:
 
     def has(self, file: Path) -> bool:
         """Return whether a file exists."""
-        return os.path.lexists(file)
+        return seems_to_exist(file)
 
     def warn_of_unread(self, file: Path, file_name: str, report: Report) -> None:
         """Warn of unread files that a user may take for `file`."""
         warn_of_unread(file, file_name, report)
 
     def matching(self, pattern: str) -> list[Path]:
-        """Return the files that a pattern of `include` names, in the order of their names, and watch for others."""
+        """Return the files that a pattern of `include` names, in the order of their names, and watch for others.
+
+        Raises:
+            UnresponsiveError: its directory does not answer.
+        """
         self._watched[self._pattern(pattern)] = None
         return self._matches(pattern)
+
+    @cached_property
+    def in_force(self) -> Configuration | None:
+        """The configuration in force; None: it is not known."""
+        return None if self.find_in_force is None else self.find_in_force()
+
+    def matching_in_force(self, pattern: str) -> list[Path]:
+        """Return the files of a pattern in the configuration in force, and take their contents from there."""
+        copies = {} if self.in_force is None else self.in_force.files
+        found = {
+            Path(name): content
+            for name, content in sorted(copies.items())
+            if matches(name, self._pattern(pattern)) and self._may_be_included(Path(name))
+        }
+        self._contents |= found
+        self.size += sum(map(len, found.values()))
+        return list(found)
 
     def unread_beside(self, read: Container[Path], pattern: str) -> list[Path]:
         """Return the files of a wider pattern that are not read."""
@@ -84,7 +112,7 @@ class ConfigFiles:
         return absolute(Path(glob.escape(str(self.folder)), pattern))
 
     def _matches(self, pattern: str) -> list[Path]:
-        found = sorted(glob.glob(pattern, root_dir=self.folder))  # noqa: PTH207 - Path.glob takes hidden files, too
+        found = bounded.read(absolute(self.folder / pattern), _find_names, pattern, self.folder)
         return [self.directory / name for name in found if self._may_be_included(self.folder / name)]
 
     def _may_be_included(self, file: Path) -> bool:
@@ -111,8 +139,8 @@ class ConfigFiles:
             self._secrets[name] = os.fsencode(value or "")
             return value
 
-        before = len(report.faults)
         root = self.as_written[file] = self._document(file, report, may_be_empty=may_be_empty)
+        before = len(report.faults)
         root = None if root is None else with_variables(root, value_of, report)
         # Without its variables, the file would have further faults that follow from that.
         return root if len(report.faults) == before else None
@@ -120,12 +148,23 @@ class ConfigFiles:
     def _document(self, file: Path, report: Report, *, may_be_empty: bool) -> yaml.Node | None:
         """Return the root node of a file as it is written; as `document_of`."""
         if file not in self._contents:
-            content = read_bytes(file, report)
+            content = self._read(file, report)
             if content is None:
                 return None
             self._contents[file] = content
             self.size += len(content)
         return document_of(self._contents[file], report, may_be_empty=may_be_empty)
+
+    def _read(self, file: Path, report: Report) -> bytes | None:
+        try:
+            return read_bytes(file, report)
+        except UnresponsiveError as error:
+            content = None if self.in_force is None else self.in_force.files.get(self._name_of(file))
+            if content is None:
+                report.fault(Place(), f"{NO_ANSWER}; bring its file system back", may_pass=True)
+            else:
+                report_stand_in(error, Place(), report)
+            return content
 
     def configuration(self, digest: str) -> Configuration:
         """Return what was read, for the history."""
@@ -144,6 +183,19 @@ class ConfigFiles:
         """Return the absolute path of a file, through the folder's stable name."""
         is_inside = file.is_relative_to(self.directory)
         return absolute(self.folder / file.relative_to(self.directory) if is_inside else file)
+
+
+def _find_names(pattern: str, directory: Path) -> list[str]:
+    return sorted(glob.glob(pattern, root_dir=directory))  # noqa: PTH207 - Path.glob takes hidden files, too
+
+
+def report_stand_in(error: UnresponsiveError, place: Place, report: Report) -> None:
+    """Report a file of which the copy in the configuration in force is used. It prevents no launch and no change."""
+    message = f"{error}; its content in the configuration in force is used meanwhile"
+    if report.is_tolerant:
+        report.warn(place, one_line(message))
+    else:
+        report.fault(place, message, is_lack=True)
 
 
 class FormerFiles(ConfigFiles):

@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING, Final
 
 import yaml
 
+from quaestor_actors.config.files import report_stand_in
 from quaestor_actors.config.keys.sections import read_entries
 from quaestor_actors.config.yaml.document import MAX_BYTES
 from quaestor_actors.config.yaml.lists import as_list
 from quaestor_actors.config.yaml.report import place_of
 from quaestor_actors.config.yaml.values import described, is_null, shown
+from quaestor_actors.files.bounded import UnresponsiveError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -77,13 +79,29 @@ def _patterns(entry: KeyEntry, report: Report) -> Iterator[tuple[Place, str]]:
 
 def _matches(pattern: str, place: Place, files: ConfigFiles, report: Report) -> list[Path]:
     """Return the files of a pattern. A pattern may match no file, but a plain path must exist."""
-    found = files.matching(pattern)
+    try:
+        found = files.matching(pattern)
+    except UnresponsiveError as error:
+        return _matches_in_force(pattern, error, place, files, report)
     if not found and glob.escape(pattern) == pattern:
         report.fault(place, f"there is no file {files.folder / pattern}; create it, or remove it here")
     stem, ending = os.path.splitext(pattern)  # noqa: PTH122 - a pattern
     if ending in {".yml", ".yaml"} and "*" in stem:
         for other in files.unread_beside(set(found), f"{stem}.[yY]*[lL]"):
             report.warn(place, f"{shown(pattern)} does not match {other}; rename the file if it has agents")
+    return found
+
+
+def _matches_in_force(
+    pattern: str, error: UnresponsiveError, place: Place, files: ConfigFiles, report: Report
+) -> list[Path]:
+    """Return the files that a pattern had, while it does not answer. Its agents must not count as removed."""
+    if found := files.matching_in_force(pattern):
+        report_stand_in(error, place, report)
+    elif report.is_tolerant or files.in_force is not None:
+        report.lack(place, str(error))
+    else:
+        report.fault(place, f"{error}; bring its file system back")
     return found
 
 

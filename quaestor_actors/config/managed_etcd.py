@@ -32,8 +32,9 @@ from quaestor_actors.config.store import (
 from quaestor_actors.core.etcd.faults import careful_arguments
 from quaestor_actors.core.etcd.flags import DERIVED, EtcdListener, EtcdMember, etcd_arguments, flag_of, flags_of
 from quaestor_actors.core.etcd.history import own_arguments
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.etcd_program import version_of
-from quaestor_actors.files.paths import absolute, is_folder
+from quaestor_actors.files.paths import absolute, is_folder, require_answer
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -285,6 +286,11 @@ def _state_directory(environ: Mapping[str, str]) -> Path | None:
 
 def _check_writable(path: Path, *, place: Place, report: Report) -> None:
     """Report a path that is not a folder, or that this user can neither write nor create."""
+    try:
+        require_answer(path)
+    except UnresponsiveError as error:
+        report.lack(place, str(error))
+        return
     # os.path.lexists, because Path.exists raises if a folder may not be entered.
     nearest = next(each for each in (path, *path.parents) if os.path.lexists(each))
     if not is_folder(nearest):

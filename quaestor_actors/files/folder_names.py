@@ -7,6 +7,9 @@ import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
+from quaestor_actors.files import bounded, paths
+from quaestor_actors.files.bounded import UnresponsiveError
+
 _kept: str | None = None
 
 
@@ -27,7 +30,7 @@ def current_folder() -> Path:
 
 def _is_current(named: str) -> bool:
     try:
-        return os.path.samefile(named, os.curdir)  # noqa: PTH121 - asks the system for both
+        return bounded.read(named, os.path.samefile, named, os.curdir)
     except OSError:
         return False
 
@@ -50,24 +53,21 @@ def stable_name(folder: Path) -> Path:
 
 def links_in(folder: Path) -> dict[str, str]:
     """Return the links in the path of a folder, the last one first, each with the folder behind it."""
+    return bounded.read(folder, _find_links, folder)
+
+
+def _find_links(folder: Path) -> dict[str, str]:
     return {str(each): os.path.realpath(each) for each in (folder, *folder.parents) if each.is_symlink()}
 
 
 def still_there(links: Mapping[str, str]) -> dict[str, str]:
     """Return links as they were, and those whose folder is gone as they are."""
-    return {
-        link: target if os.path.isdir(target) else os.path.realpath(link)  # noqa: PTH112 - raises not
-        for link, target in links.items()
-    }
+    return {link: target if paths.is_folder(target) else paths.real(link) for link, target in links.items()}
 
 
 def moved_away(links: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Return the links that lead to another folder by now, while the one behind them is still there."""
-    return {
-        link: target
-        for link, target in links
-        if os.path.realpath(link) != target and os.path.isdir(target)  # noqa: PTH112 - raises not
-    }
+    return {link: target for link, target in links if paths.real(link) != target and paths.is_folder(target)}
 
 
 def followed(text: str, links: Mapping[str, str]) -> str:
@@ -95,13 +95,13 @@ def release_of(folder: Path, *named: str | None, links: Mapping[str, str]) -> st
     """
     shared = [os.path.commonpath((folder, path)) for path in named if path is not None]
     nearest = max(shared, key=len, default=os.sep)
-    real = os.path.realpath(followed(nearest, links))
+    real = paths.real(followed(nearest, links))
     return None if real == nearest else real
 
 
 def folder_of_release(folder: str | None, release: str | None) -> str | None:
     """Return the release behind a folder's links; if it is gone, the folder to which they lead now."""
-    return release if release is not None and os.path.isdir(release) else folder  # noqa: PTH112 - raises not
+    return release if release is not None and paths.is_folder(release) else folder
 
 
 def remember_current_folder(name: Path) -> None:
@@ -112,5 +112,12 @@ def remember_current_folder(name: Path) -> None:
 
 def replaced_current_folder() -> str | None:
     """Return the remembered name if another folder has it now; None: it is still the same folder, or there is none."""
-    is_other = _kept is not None and os.path.isdir(_kept) and not _is_current(_kept)  # noqa: PTH112 - raises not
-    return _kept if is_other else None
+    try:
+        return _kept if _kept is not None and bounded.read(_kept, _is_other_directory, _kept) else None
+    except UnresponsiveError:
+        # A new process inherits the current one without touching it.
+        return None
+
+
+def _is_other_directory(name: str) -> bool:
+    return paths.is_folder(name) and not _is_current(name)

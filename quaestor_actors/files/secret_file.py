@@ -15,6 +15,8 @@ from enum import Flag, auto
 from functools import lru_cache
 from typing import Final
 
+from quaestor_actors.files import bounded
+
 _log = logging.getLogger(__name__)
 
 
@@ -87,9 +89,12 @@ def read_secret_file(path: os.PathLike[str] | str, rules: Rules, *, max_bytes: i
 
     Raises:
         RefusedFileError: it has a flaw that the rules refuse, or this user may not read it.
-        OSError: it is missing, or cannot be reached or read.
+        OSError: it is missing, cannot be reached or read, or does not answer.
     """
-    name = os.fspath(path)
+    return bounded.read(path, _check_and_read, os.fspath(path), rules, max_bytes)
+
+
+def _check_and_read(name: str, rules: Rules, max_bytes: int) -> SecretFile:
     # O_PATH names a file without opening it. The file stays the same, whatever happens to its path.
     handle = os.open(name, os.O_PATH | os.O_NOFOLLOW)
     try:
@@ -122,7 +127,8 @@ def load_secret(path: os.PathLike[str] | str, rules: Rules, *, max_bytes: int = 
 
 def describe_failure(path: os.PathLike[str] | str, error: OSError) -> str:
     """Return why a file could not be read, with its path."""
-    return str(error) if isinstance(error, RefusedFileError) else f"{path} cannot be read: {error.strerror}"
+    is_named = isinstance(error, RefusedFileError | bounded.UnresponsiveError)
+    return str(error) if is_named else f"{path} cannot be read: {error.strerror}"
 
 
 @lru_cache(maxsize=256)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import socket
 from dataclasses import dataclass
 
-from quaestor_actors.serving.name_lookups import timed_lookup
+from quaestor_actors.files import bounded
 
+_LITERAL = re.compile(r"[0-9.]+|.*:.*")
 _EVERY_ADDRESS = frozenset({("0.0.0.0",), ("::",)})  # noqa: S104 - compared with, not bound
 
 
@@ -22,9 +24,15 @@ def addresses_of(host_name: str) -> list[tuple[int, str]]:
     """
     if host_name.casefold() == "localhost":
         return [(socket.AF_INET, "127.0.0.1"), (socket.AF_INET6, "::1")]
-    with timed_lookup():
-        found = socket.getaddrinfo(host_name, None, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    found = socket.getaddrinfo(host_name, None, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     return list(dict.fromkeys((int(family), str(address[0])) for family, _, _, _, address in found))
+
+
+def _resolve(host_name: str) -> list[tuple[int, str]]:
+    """Return `addresses_of` a name, or raise an OSError soon: other agents wait meanwhile."""
+    if host_name.casefold() == "localhost" or _LITERAL.fullmatch(host_name):
+        return addresses_of(host_name)
+    return bounded.read(f"the name service for {host_name}", addresses_of, host_name)
 
 
 def try_to_bind(family: int, address: str, port: int, *, is_shared: bool = False, uid: int | None = None) -> None:
@@ -55,7 +63,7 @@ def try_to_bind(family: int, address: str, port: int, *, is_shared: bool = False
 def is_taken(host_name: str, port: int) -> bool:
     """Return whether a process listens on a port of a local host name, so that a new server cannot."""
     try:
-        addresses = addresses_of(host_name)
+        addresses = _resolve(host_name)
     except OSError:
         return False
     for family, address in addresses:
@@ -78,7 +86,7 @@ def can_be_shared(host_name: str, port: int, *, uid: int | None = None) -> bool:
         uid: The user of the new server; None: that of this process.
     """
     try:
-        addresses = addresses_of(host_name)
+        addresses = _resolve(host_name)
     except OSError:
         return False
     is_allowed = False
@@ -96,7 +104,7 @@ def can_be_shared(host_name: str, port: int, *, uid: int | None = None) -> bool:
 
 def free_port(host_name: str) -> int:
     """Return a port that is now free on a local host name."""
-    family, address = addresses_of(host_name)[0]
+    family, address = _resolve(host_name)[0]
     with socket.socket(family, socket.SOCK_STREAM) as server:
         server.bind((address, 0))
         port: int = server.getsockname()[1]

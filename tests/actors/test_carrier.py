@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from dataclasses import replace
 
 import pytest
 from support.simple_tree import SimpleTree, agent
 
-from quaestor_actors.actors.messages.agent import Command, ConfigureAgent
+from quaestor_actors.actors.messages.agent import ConfigureAgent
 from quaestor_actors.actors.messages.launcher import Changed
-from quaestor_actors.actors.messages.supervision import HeldUp
 from quaestor_actors.core.agent.rules import STARTS_PER_PROCESSOR
 from quaestor_actors.core.agent.start_turns import TURN_S
 from quaestor_actors.core.member.state import Health
@@ -70,39 +68,6 @@ def test__suspended_carrier__is_found_and_replaced(start: Start) -> None:
     tree.pass_time(15.0)
     assert restarts(tree) == {"agents": 1, "agent/Worker": 1, "agent/Other": 1}
     assert tree.pids == before
-
-
-def test__supervisor_that_waits_for_a_name_service__gets_a_process_of_its_own(start: Start) -> None:
-    tree = start(agent(), OTHER)
-    before = tree.pids
-    supervisor = tree.actors["agent/Worker"]
-    tree.send(tree.root, HeldUp(identity=supervisor.identity, waited_s=5.0))
-    tree.pass_time(1.0)
-    assert tree.process_of_actor("agent/Worker") is tree.process_of_actor("agents/Worker")
-    assert tree.process_of_actor("agent/Other") is tree.process_of_actor("agents")
-    assert tree.pids == before
-    assert len(tree.spawned) == 3
-    assert sorted(tree.discoverable) == [5001, 5002, 6001]
-    tree.kill("agents")
-    tree.pass_time(1.0)
-    assert restarts(tree) == {"agents": 1, "agents/Worker": 0, "agent/Worker": 1, "agent/Other": 1}
-    tree.stop()
-    tree.pass_time(30.0)
-    assert tree.has_stopped
-    assert not tree.members
-
-
-def test__supervisor_waits_for_a_name_service__it_is_moved_and_its_members_can_still_be_stopped(start: Start) -> None:
-    tree = start(agent(), OTHER)
-    tree.world.slowest_lookup_s = 5.0
-    tree.command(Command.RESTART, "Worker/1")
-    tree.pass_time(5.0)
-    assert tree.process_of_actor("agent/Worker") is tree.process_of_actor("agents/Worker")
-    assert tree.process_of_actor("agent/Other") is tree.process_of_actor("agents")
-    assert len(tree.spawned) == 4
-    tree.reload(replace(tree.spec, agents=(OTHER,)))
-    tree.pass_time(30.0)
-    assert list(tree.members) == ["Other/1"]
 
 
 def test__start_on_a_busy_machine__gets_the_time_back_that_others_have_taken(start: Start) -> None:

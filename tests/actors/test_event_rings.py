@@ -124,7 +124,12 @@ def test__rings_can_be_written_again__no_event_is_missing(start: Start) -> None:
 def test__too_many_events_wait__their_number_is_recorded(start: Start, tmp_path: Path) -> None:
     tree = start(agent(count=1))
     outside = SimpleNamespace(clock=tree.clock.now)
-    owner = SimpleNamespace(log=logging.getLogger("test"), identity=SimpleNamespace(name="agent/W"), outside=outside)
+    owner = SimpleNamespace(
+        log=logging.getLogger("test"),
+        identity=SimpleNamespace(name="agent/W"),
+        outside=outside,
+        wake_at=lambda *_: None,
+    )
     ring = EventRing(owner, tmp_path / "later" / "W.events")
     (first, *_) = events_in(tree.folder / "logs" / "Worker.events")
     for number in range(MOST_WAITING + 7):

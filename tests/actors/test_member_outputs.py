@@ -51,7 +51,7 @@ def watched(request: pytest.FixtureRequest, outputs: MemberOutputs, member: Appe
 
 
 def error_of(output: LastOutput, ending: Ending = FAILED) -> str:
-    return output.error(ending, now=time.time())
+    return output.error(ending, str, now=time.time())
 
 
 def test__error__is_quoted(watched: MemberOutputs, member: AppendingProcess) -> None:
@@ -59,7 +59,7 @@ def test__error__is_quoted(watched: MemberOutputs, member: AppendingProcess) -> 
     member.says("Error: no more cheese")
     member.says("")
     output = watched.take_last(NAME)
-    assert (error_of(output), output.line()) == ("Error: no more cheese", "Error: no more cheese")
+    assert (error_of(output), output.line(str)) == ("Error: no more cheese", "Error: no more cheese")
 
 
 def test__next_process_writes_already__the_former_one_is_quoted(
@@ -68,7 +68,7 @@ def test__next_process_writes_already__the_former_one_is_quoted(
     member.says("Error: no more cheese")
     output = watched.take_last(NAME)
     member.says("Error: of the next process")
-    assert (error_of(output), output.line()) == ("Error: no more cheese", "Error: no more cheese")
+    assert (error_of(output), output.line(str)) == ("Error: no more cheese", "Error: no more cheese")
 
 
 def test__next_process_writes_already__the_silence_of_the_former_one_counts(
@@ -78,7 +78,7 @@ def test__next_process_writes_already__the_silence_of_the_former_one_counts(
     outputs.follow(NAME, member.id)
     output = outputs.take_last(NAME)
     member.says("Error: of the next process")
-    assert (error_of(output), output.line()) == ("", "")
+    assert (error_of(output), output.line(str)) == ("", "")
 
 
 def test__silent_end__quotes_no_error_of_an_earlier_process(watched: MemberOutputs) -> None:
@@ -92,7 +92,7 @@ def test__error_long_before_the_end__is_not_why(
     ago = time.time() - ENDS_WITHIN_S - 1
     os.utime(tmp_path / "Worker-1.log", (ago, ago))
     output = watched.take_last(NAME)
-    assert (error_of(output), output.line()) == ("", "Error: no more cheese")
+    assert (error_of(output), output.line(str)) == ("", "Error: no more cheese")
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test__taken_over_and_silent__the_last_line_is_from_this_process(
     outputs: MemberOutputs, member: AppendingProcess
 ) -> None:
     outputs.follow(NAME, member.id)
-    assert outputs.take_last(NAME).line() == "its last words"
+    assert outputs.take_last(NAME).line(str) == "its last words"
     outputs.begin(NAME)
     outputs.follow(NAME, member.id)
-    assert outputs.take_last(NAME).line() == ""
+    assert outputs.take_last(NAME).line(str) == ""

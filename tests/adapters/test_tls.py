@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -400,3 +401,12 @@ def test__authorities_of_a_real_system__are_read(tmp_path: Path, ours: Authority
     bundle.write_bytes("# Müller & Söhne\n".encode() + ours.root_pem + b"\n# the same\n" + ours.root_pem)
     assert channel_credentials(ca_certificate_file=str(bundle)) is not None
     assert channel_credentials() is not None
+
+
+def test__key_from_a_pipe_of_the_shell__is_read(tmp_path: Path) -> None:
+    certificate, key = Authority(tmp_path).issue("client")
+    reading, writing = os.pipe()
+    with os.fdopen(writing, "wb") as pipe:
+        pipe.write(Path(key).read_bytes())
+    with os.fdopen(reading):
+        assert channel_credentials(client_certificate=certificate, client_private_key_file=f"/dev/fd/{reading}")

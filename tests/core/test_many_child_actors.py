@@ -8,6 +8,7 @@ from dataclasses import replace
 from types import MappingProxyType
 
 import pytest
+from support.child_story import ChildStory
 
 from quaestor_actors.core.tree import child_actors, hang_detection
 from quaestor_actors.core.tree.child_actors import (
@@ -210,3 +211,24 @@ def test__actor_that_waits_for_a_processor__does_not_hang() -> None:
         activity = ProcessActivity(processor_s=9.0, queued_s=0.1 * second, waits=False)
         missed = hang_detection.judge(missed, activity, members=0, now=10.0 + second)
         assert missed is not None
+
+
+@pytest.mark.parametrize(("work_s", "hangs"), [(0.0, True), (0.001, False)], ids=["dead", "slow"])
+def test__actor_that_waits_for_a_disk__hangs_only_if_it_never_runs(work_s, hangs):
+    missed = None
+    for second in range(round(hang_detection.BLOCKED_S) + 1):
+        assert (missed is None) == (second == 0)
+        activity = ProcessActivity(processor_s=9.0 + work_s * second, waits=True, is_blocked=True)
+        missed = hang_detection.judge(missed, activity, members=0, now=10.0 + second)
+    assert (missed is None) == hangs
+
+
+@pytest.mark.parametrize("is_runnable", [False, True])
+def test__killed_actor_that_does_not_end__is_abandoned_unless_it_waits_for_a_processor(is_runnable):
+    story = ChildStory([ChildSpec(name="a", stop_rank=0, stop_deadline_s=5.0)]).tell(StartChildren())
+    story.tell(ActorDeadlinePassed(), after_s=child_actors.READY_DEADLINE_S)
+    assert story.effects == (KillChild(name="a", incarnation=1),)
+    assert child_actors.overdue(story.state, story.now + 1.0) == ["a"]
+    activity = ProcessActivity(processor_s=1.0, waits=True, is_blocked=not is_runnable)
+    story.tell(ActorDeadlinePassed(activities={"a": activity}), after_s=1.0)
+    assert (child_actors.AbandonChild(name="a", incarnation=1) in story.effects) != is_runnable

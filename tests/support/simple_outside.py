@@ -375,8 +375,6 @@ class World:
     mailboxes: list[FakeMailbox] = field(default_factory=list)
     waited_s: dict[int, float] = field(default_factory=dict)
     """How long members have waited for a processor, by pid."""
-    slowest_lookup_s: float = 0.0
-    """How long the next question to a name service takes."""
     lacking: dict[str, str] = field(default_factory=dict)
     """Missing requirements for a start, by agent."""
 
@@ -389,10 +387,6 @@ class World:
 
     def health_of(self, process: FakeProcess) -> Health:
         return self.healths.get(process.start_ticks, self.usual_health)
-
-    def take_slowest_lookup_s(self) -> float:
-        slowest_s, self.slowest_lookup_s = self.slowest_lookup_s, 0.0
-        return slowest_s
 
     def look(self) -> None:
         """Let all observers check the present state."""

@@ -74,7 +74,6 @@ class SimpleSystem:
             processes=self.processes,
             ports=self.processes,
             newest_child_pid=self._newest_child_pid,
-            take_slowest_lookup_s=self.world.take_slowest_lookup_s,
             longest_wait_s=lambda pid: self.world.waited_s.get(pid, 0.0),
             set_title=lambda _title: None,
             log_to_stderr=lambda _level: None,

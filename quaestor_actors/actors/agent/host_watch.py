@@ -6,7 +6,6 @@ What is the same for all agents is looked at once, and a supervisor acts only wh
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -15,6 +14,7 @@ from quaestor_actors.actors.carrier import CarriedActor, Carrier
 from quaestor_actors.adapters.members.member_groups import MemberGroups
 from quaestor_actors.adapters.members.memory_kills import MemoryKills
 from quaestor_actors.adapters.output.file_watch import FileWatch
+from quaestor_actors.files import paths
 
 LOOK_EVERY_S = 5.0
 LOOKS_BETWEEN_SIZES = 12
@@ -125,7 +125,7 @@ class HostWatch:
 
 def _state_of_folder(path: Path, with_names: bool) -> tuple[int, ...]:  # noqa: FBT001 - part of a key
     try:
-        found = path.stat()
+        found = paths.stat(path)
     except OSError:
         return ()
     return found.st_dev, found.st_ino, found.st_mtime_ns if with_names else 0
@@ -133,7 +133,7 @@ def _state_of_folder(path: Path, with_names: bool) -> tuple[int, ...]:  # noqa: 
 
 def _state_of_file(path: Path) -> FileState | None:
     try:
-        found = os.stat(path)  # noqa: PTH116 - a third faster, for each of a thousand logs
+        found = paths.stat(path)
     except OSError:
         return None
     return found.st_ino, found.st_size

@@ -20,6 +20,10 @@ from quaestor_actors.core.job.record import Record, Run, record_in, text_of
 from quaestor_actors.core.job.runs import Job, JobRules, Now
 from quaestor_actors.core.member.state import Effect, MemberState
 from quaestor_actors.core.spec import JobSpec
+from quaestor_actors.files.bounded import UnresponsiveError
+
+RETRY_S = 2.0
+"""The pause before the record is read or written again."""
 
 
 class JobRuns:
@@ -41,6 +45,8 @@ class JobRuns:
         self.look_at: float | None = None
         """When `decide` is due although nothing has happened, in monotonic seconds; None: never."""
         self._is_saved = True
+        self._unanswered = ""
+        """Why the record cannot be read yet."""
         self._news: list[Run] = []
         self._early: list[Event] = []
         """The requests of operators that came before the record."""
@@ -58,14 +64,17 @@ class JobRuns:
         )
         self._token = agent.token(1)
         if not is_floating and (self._job is None or self._job_token is not None):
-            self._job, self._job_token = Job(record=self._loaded()), None
+            self._load()
 
-    def _loaded(self) -> Record:
+    def _load(self) -> None:
+        self._job, self._job_token, self._unanswered = Job(), None, ""
         try:
-            return self._file.load()
+            self._job = Job(record=self._file.load())
+        except UnresponsiveError as error:
+            # The job may be paused, or have run already.
+            self._job, self._unanswered = None, str(error)
         except (OSError, ValueError) as error:
             self._owner.log.error("%s cannot be read, so the job begins anew: %s", self._file.path, error)  # noqa: TRY400 - no bug
-            return Record()
 
     def take_stored(self, stored: JobRecord) -> None:
         """Take in what the store has. Under a new token that is the record, whatever this host has known before."""
@@ -99,9 +108,11 @@ class JobRuns:
         self, group: Group, events: Iterable[Event], now: float, draw: float
     ) -> tuple[Group, tuple[Effect, ...]]:
         """Decide on events as `core.agent.group` does, and save the record."""
+        if self._job is None and not self._rules.is_floating:
+            self._load()
         job = self._current
         if job is None:
-            events, self.look_at = list(events), None
+            events, self.look_at = list(events), None if self._rules.is_floating else now + RETRY_S
             self._early += filter(runs.is_of_operator, events)
             others = (event for event in events if not runs.is_of_operator(event))
             return groups.decide(group, others, now, self._rules.members, draw)
@@ -112,6 +123,8 @@ class JobRuns:
         self._news += step.news
         if not self._rules.is_floating and (step.job.record != job.record or not self._is_saved):
             self._save(step.job.record)
+        if not self._is_saved:
+            self.look_at = min(self.look_at or now + RETRY_S, now + RETRY_S)
         return step.group, step.effects
 
     def _save(self, record: Record) -> None:
@@ -165,6 +178,7 @@ class JobRuns:
         if member.state != MemberState.STOPPED:
             return member
         if job is None:
-            return replace(member, completed=True, reason="waits for its record in etcd")
+            where = " in etcd" if self._rules.is_floating else f": {self._unanswered}"
+            return replace(member, completed=True, reason=f"waits for its record{where}")
         next_run = "" if job.next_at is None else runs.time_of_day(job.next_at, self._rules.zone)
         return replace(member, completed=not view.paused, reason=words.reason_at_rest(job.record, next_run))

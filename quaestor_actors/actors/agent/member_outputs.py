@@ -22,6 +22,7 @@ from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import beside, own_name
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import OutputSpec
+from quaestor_actors.files import paths
 
 WAKE_KEY = "outputs"
 LOOK_EVERY_S = 1.0
@@ -64,7 +65,7 @@ class LastOutput:
         self._is_held = (held := file.held) is not None
         self._path, self._since = (path, since) if held is None else (held, 0)
         try:
-            status = os.stat(self._path)  # noqa: PTH116 - a member is down meanwhile
+            status = paths.stat(self._path)
             self._until, self._written_at = status.st_size, status.st_mtime
         except OSError:
             self._until, self._written_at = 0, 0.0
@@ -140,7 +141,7 @@ class MemberOutputs:
     def status(self, member_id: str) -> os.stat_result | None:
         """Return the status of a member's log file; None if there is none."""
         try:
-            return os.stat(self._path_of(member_id))  # noqa: PTH116 - a thousand members may start together
+            return paths.stat(self._path_of(member_id))
         except OSError:
             return None
 

@@ -239,7 +239,7 @@ class AgentSupervisor(CarriedActor):
         self._registrations = AgentRegistrations(self, agent)
         self._gate = AgentGate(self, is_open=message.gate_open)
         # All parts write to the same ring, so events that wait for room on the disk keep their order.
-        self._ring = EventRing(self, message.log_directory / f"{agent}.events", wakes=True)
+        self._ring = EventRing(self, message.log_directory / f"{agent}.events")
         self._notes = AgentNotes(self, agent=agent, state_path=message.state_path, ring=self._ring)
         self._processes = MemberProcesses(
             self,

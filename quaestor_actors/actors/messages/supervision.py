@@ -134,14 +134,6 @@ class Discard:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HeldUp:
-    """To the parent: a carried actor has waited for a name service, and all others in its process with it."""
-
-    identity: Identity
-    waited_s: float
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class CarriedEnded:
     """To the parent: a carried actor has ended."""
 

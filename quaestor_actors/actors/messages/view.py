@@ -6,7 +6,7 @@ Times are seconds since the epoch, as other processes read them.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.crossing import Crossing
@@ -17,6 +17,9 @@ if TYPE_CHECKING:
     from quaestor_actors.core.job.record import Run
     from quaestor_actors.core.member.state import Member
     from quaestor_actors.core.tree.child_actors import Child
+
+UNKNOWN = "unknown"
+"""The state of a member whose host or supervisor does not answer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -372,6 +375,12 @@ def of_member(
         beside="" if second is None else _of_second(member, second),
         is_changed=is_changed,
     )
+
+
+def as_unknown(member: MemberView, *, since: float) -> MemberView:
+    """Return the last view of a member whose supervisor has not answered since a time."""
+    reason = f"its supervisor does not answer; was {member.shown_state.replace('_', ' ')}"
+    return replace(member, state=UNKNOWN, reason=reason, since=since, deadline=None, completed=False, beside="")
 
 
 def _of_second(member: Member, second: Member) -> str:

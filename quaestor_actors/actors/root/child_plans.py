@@ -58,8 +58,6 @@ STOP_MARGIN_S = 5.0
 STOP_MARGIN_FOR_MEMBER_S = 0.02
 """More time for each member of the cluster: all members that end at the same time share the machine's processors."""
 STOP_TRIES = 3
-MOST_ALONE = 8
-"""The most supervisors with a process of their own. If more of them wait for a name service, they wait together."""
 
 
 def agent_name(agent_type: str) -> str:
@@ -114,8 +112,6 @@ class ChildPlans:
         """Whether there was ever an agent: members of a former one may still have to be stopped."""
         self._has_checks = has_checks(start.former)
         """Whether the members of any agent were ever checked."""
-        self._alone: set[str] = set()
-        """The supervisors with a process of their own."""
 
     @property
     def spec(self) -> ClusterSpec:
@@ -148,11 +144,10 @@ class ChildPlans:
         last = max(ranks.values(), default=0) + 1
         self._has_agents = self._has_agents or bool(self.agents)
         # The members start as soon as the carrier exists, so it comes first. It stops after those that it carries.
-        plans = [self._carrier(AGENTS, rank=last + 1)] if self._has_agents else []
+        plans = [self._carrier(rank=last + 1)] if self._has_agents else []
         self._has_checks = self._has_checks or has_checks(self.agents.values())
         if self._has_checks:
             plans.append(self._prober(rank=last))
-        plans += [self._carrier(_own_carrier(name), rank=last) for name in sorted(self._alone)]
         plans.append(self._registry(rank=last))
         if self.spec.hosts and self.spec.stores:
             plans.append(self._coordinator(rank=last))
@@ -179,13 +174,6 @@ class ChildPlans:
             self._agent(name, agent, rank=0, margin_s=STOP_MARGIN_FOR_MEMBER_S * agent.process_count)
             for name, agent in left.items()
         ]
-
-    def give_process(self, name: str) -> bool:
-        """Give an agent's supervisor a process of its own from now on; return whether it had none and gets one."""
-        if name in self._alone or name not in self.agents or len(self._alone) >= MOST_ALONE:
-            return False
-        self._alone.add(name)
-        return True
 
     def agent_plan(self, name: str) -> AgentPlan:
         """Return the plan of the agent whose supervisor has this name."""
@@ -276,11 +264,11 @@ class ChildPlans:
     def _identity(self, name: str, incarnation: int) -> Identity:
         return Identity(cluster=self.spec.name, name=name, incarnation=incarnation, log_level=self.spec.log_level)
 
-    def _carrier(self, name: str, *, rank: int) -> ChildPlan:
+    def _carrier(self, *, rank: int) -> ChildPlan:
         def first(incarnation: int) -> StartCarrier:
-            return StartCarrier(identity=self._identity(name, incarnation))
+            return StartCarrier(identity=self._identity(AGENTS, incarnation))
 
-        return self._plan(name, Carrier, rank=rank, first=first, members=self._members, is_asked=True)
+        return self._plan(AGENTS, Carrier, rank=rank, first=first, members=self._members, is_asked=True)
 
     def _prober(self, *, rank: int) -> ChildPlan:
         from quaestor_actors.actors.prober import ProberActor  # noqa: PLC0415
@@ -441,7 +429,7 @@ class ChildPlans:
             members=self._members + agent.process_count,
             # One that crashes again and again says nothing about the other agents, nor about the root.
             restart_rule=RestartRule(),
-            carrier=_own_carrier(name) if name in self._alone else AGENTS,
+            carrier=AGENTS,
         )
 
 
@@ -455,8 +443,3 @@ def _control_plane_for_members(spec: ClusterSpec) -> ControlPlane | None:
 
     plane = control_plane(spec, balancer, balancer.xds, system_roots=system_roots)
     return replace(plane, node=on_host("", spec.host))
-
-
-def _own_carrier(supervisor: str) -> str:
-    """Return the name of the carrier of this supervisor alone."""
-    return f"{AGENTS}/{supervisor.removeprefix('agent/')}"

@@ -45,6 +45,10 @@ class RootEvents:
         before, self._phase = self._phase, phase
         self._ring.write([self._event(EventKind.CLUSTER, self._cluster, before=before, after=phase, reason=reason)])
 
+    def retry(self) -> None:
+        """Write the events that wait."""
+        self._ring.write(())
+
     def actors(self, before: Mapping[str, ActorView], after: Mapping[str, ActorView]) -> None:
         """Record which actors have failed or were replaced, but not that all start and stop with the cluster."""
         self._ring.write(of_actors(before, after, at=self._ring.now))

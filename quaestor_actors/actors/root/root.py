@@ -10,6 +10,7 @@ from typing import Any, assert_never
 
 from thespian.actors import ActorAddress
 
+from quaestor_actors.actors import event_ring
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.children import Children
 from quaestor_actors.actors.messages.agent import (
@@ -66,7 +67,6 @@ from quaestor_actors.actors.messages.registry import STATIC_OWNER, Announce, Fol
 from quaestor_actors.actors.messages.status import FollowTree, StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import (
     CarriedAddress,
-    HeldUp,
     PortReported,
     Ready,
     SetLogLevel,
@@ -74,7 +74,9 @@ from quaestor_actors.actors.messages.supervision import (
     Stopped,
 )
 from quaestor_actors.actors.messages.view import ConfigurationView, RegistryView, TreeView
+from quaestor_actors.actors.root import view as root_view
 from quaestor_actors.actors.root.child_plans import (
+    AGENTS,
     API,
     COORDINATOR,
     HOSTS,
@@ -103,7 +105,7 @@ from quaestor_actors.core.operator import plan, scaling
 from quaestor_actors.core.operator.certificates import certificates_of
 from quaestor_actors.core.operator.change import Change, Verdict, verdict_on
 from quaestor_actors.core.spec import LOAD_BALANCER, ClusterSpec, Condition
-from quaestor_actors.core.tree import cluster_agents
+from quaestor_actors.core.tree import cluster_agents, silence
 from quaestor_actors.core.tree.cluster_agents import AgentReport, ClusterAgents
 
 LAUNCHER = "launcher"
@@ -147,10 +149,12 @@ class RootSupervisor(ProcessActor):
         self._pending = PendingCommands()
         self._followers: dict[str, Updates] = {}
         """The children that follow the tree, by name."""
+        self._status_requests: list[tuple[str, ActorAddress]] = []
+        """Those that wait until the supervisors' carrier has answered, or is late."""
         self._has_changed = False
         """Something has changed that the launcher, the coordinator or the registry may have to know."""
 
-    def receive(self, message: Any, sender: ActorAddress) -> None:  # noqa: C901, PLR0912, PLR0915 - a table
+    def receive(self, message: Any, sender: ActorAddress) -> None:  # noqa: C901, PLR0912 - a table
         """Handle messages of the launcher, of operators and of children."""
         match message:
             case StartRoot():
@@ -158,7 +162,7 @@ class RootSupervisor(ProcessActor):
             case Ping():
                 self.send(sender, Pong())
             case StatusRequest():
-                self.send(sender, StatusReply(request_id=message.request_id, tree=self._tree()))
+                self._take_status_request(message, sender)
             case FollowTree():
                 self._add_follower(message.name, sender)
             case PlanRequest():
@@ -183,8 +187,6 @@ class RootSupervisor(ProcessActor):
                 self._note_configuration(message.view)
             case AgentChanged():
                 self._agent_changed(message)
-            case HeldUp():
-                self._give_process(message)
             case BalancerChanged():
                 self._balancer_changed(message)
             case RegistryReported():
@@ -208,6 +210,10 @@ class RootSupervisor(ProcessActor):
         """Check the deadlines of the children, or send updates that the launcher was too busy for."""
         if key == LAUNCHER:
             self._launcher.wake()
+        elif key == root_view.WAKE_KEY:
+            self._note_change()
+        elif key == event_ring.WAKE_KEY:
+            self._events.retry()
         elif (follower := self._followers.get(key)) is not None:
             follower.wake()
         else:
@@ -297,17 +303,6 @@ class RootSupervisor(ProcessActor):
             follower.send(ClusterEnding(reason=reason, failed=failed))
         self._floating.leave()
         self._children.stop(force=force, with_leftovers=self._plans.with_leftovers())
-
-    def _give_process(self, message: HeldUp) -> None:
-        """Move a supervisor that has held up all others to a process of its own."""
-        name = message.identity.name
-        self.log.warning(
-            "%s has waited %.1f s for a name service (a user or a host name), and held up other supervisors",
-            name,
-            message.waited_s,
-        )
-        if not self._children.state.stopping and self._plans.give_process(name):
-            self._children.reconfigure(self._plans.all())
 
     def _send_to_agent(self, agent_type: str, message: Any) -> None:
         # A supervisor that is being created gets the same information in its first message.
@@ -567,6 +562,17 @@ class RootSupervisor(ProcessActor):
         while self._has_changed:
             self._has_changed = False
             self._publish_changes()
+        if self._status_requests and not self._view.awaits_answer:
+            requests, self._status_requests, tree = self._status_requests, [], self._tree()
+            for request_id, sender in requests:
+                self.send(sender, StatusReply(request_id=request_id, tree=tree))
+
+    def _take_status_request(self, request: StatusRequest, sender: ActorAddress) -> None:
+        """Make sure that the supervisors still work before their reports are passed on."""
+        self._status_requests.append((request.request_id, sender))
+        carrier = self._children.state.children.get(AGENTS)
+        if carrier is not None and silence.is_due(carrier, self.outside.clock()):
+            self._children.ask(AGENTS)
 
     def after_crash(self, _reason: str) -> None:
         """Publish the last changes: they may be the cause."""
@@ -580,6 +586,7 @@ class RootSupervisor(ProcessActor):
         for report in self._user_actors.reports(self._cluster):
             self._decide(report)
         self._notify(self._view.remove_members_without_agent())
+        self._notify(self._view.judge_silence())
         self._floating.notify_coordinator(self._view.members)
         self._notify(self._view.changes(self._cluster))
 

@@ -20,14 +20,16 @@ from quaestor_actors.actors.messages.view import (
     RegistryView,
     TreeView,
 )
-from quaestor_actors.actors.root.child_plans import ChildPlans, agent_name
+from quaestor_actors.actors.root.child_plans import AGENTS, ChildPlans, agent_name
 from quaestor_actors.actors.root.events import RootEvents
 from quaestor_actors.adapters.machine.package_version import package_version
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import AgentSpec
-from quaestor_actors.core.tree import cluster_agents
+from quaestor_actors.core.tree import cluster_agents, silence
 from quaestor_actors.core.tree.child_actors import ActorState, Child
 from quaestor_actors.core.tree.cluster_agents import Agent, ClusterAgents
+
+WAKE_KEY = "silence"
 
 
 class RootView:
@@ -40,6 +42,10 @@ class RootView:
         self._children = children
         self._events = events
         self.members: dict[str, MemberView] = {}
+        """As their supervisors have last reported them. People get them from `tree` and `judge_silence`."""
+        self._reporters: dict[str, int] = {}
+        """The incarnation of each supervisor that has made the last report."""
+        self._silence = silence.Silence()
         self.balancer_address: str | None = None
         self.registry: RegistryView | None = None
         self.configuration: ConfigurationView | None = None
@@ -57,6 +63,7 @@ class RootView:
     def agent_changed(self, message: AgentChanged) -> Changed | None:
         """Apply a report of an agent's present supervisor; return the changes of its members."""
         self._recent_restarts[message.agent] = message.restarts
+        self._reporters[message.agent] = message.incarnation
         gone = self._gone(message)
         self.members.update({member.member: member for member in message.members})
         for name in gone:
@@ -68,8 +75,39 @@ class RootView:
             return message.gone
         # The last supervisor may have ended before it reported the members that it removed.
         there = {member.member for member in message.members}
-        known = (name for name in self.members if agent_name(name.rpartition("/")[0]) == message.agent)
+        known = (name for name in self.members if _supervisor_of(name) == message.agent)
         return tuple(name for name in known if name not in there)
+
+    def judge_silence(self) -> Changed | None:
+        """Return the members that have become unknown, or known again. The root gets `WAKE_KEY` when this is due."""
+        children, now = self._children.state.children, self._root.outside.clock()
+        if (carrier := children.get(AGENTS)) is None:
+            return None
+        if not children.keys() >= self._reporters.keys():
+            self._reporters = {name: each for name, each in self._reporters.items() if name in children}
+        supervisors = ((children[name], incarnation) for name, incarnation in self._reporters.items())
+        before = self._silence
+        self._silence = silence.judge(
+            before,
+            carrier,
+            supervisors,
+            self._children.activity(AGENTS) if silence.is_late(carrier, now) else None,
+            now,
+        )
+        self._root.wake_at(WAKE_KEY, self._silence.judge_at)
+        if not (names := before.silent.keys() ^ self._silence.silent.keys()):
+            return None
+        members = (each for name, each in self.members.items() if _supervisor_of(name) in names)
+        return Changed(members=tuple(map(self._as_shown, members)))
+
+    @property
+    def awaits_answer(self) -> bool:
+        """Whether the supervisors' carrier has just been asked whether it works."""
+        return self._silence.awaits_answer
+
+    def _as_shown(self, member: MemberView) -> MemberView:
+        since = self._silence.silent.get(_supervisor_of(member.member))
+        return member if since is None else view.as_unknown(member, since=self._root.epoch_of(since))
 
     def remove_agents(self, names: set[str]) -> None:
         """Remove agents that are no longer configured."""
@@ -82,7 +120,7 @@ class RootView:
         agents = self._children.state.children
         if agents.keys() >= self._seen_children.keys():
             return None
-        gone = tuple(name for name in self.members if agent_name(name.rpartition("/")[0]) not in agents)
+        gone = tuple(name for name in self.members if _supervisor_of(name) not in agents)
         for name in gone:
             del self.members[name]
         return Changed(gone=gone) if gone else None
@@ -158,7 +196,9 @@ class RootView:
             cluster=self._root.identity.cluster,
             actors=(root, *self._actor_views()),
             agents=tuple(self._agent_views(agents)),
-            members=tuple(self.members.values()),
+            members=tuple(
+                map(self._as_shown, self.members.values()) if self._silence.silent else self.members.values()
+            ),
             balancer_address=self.balancer_address if self._plans.spec.balancer is not None else None,
             registry=self.registry,
             reloads=self.reloads,
@@ -204,6 +244,10 @@ class RootView:
 
     def _child_view(self, child: Child) -> ActorView:
         return view.of_child(child, parent=self._root.identity.name, since=self._root.epoch_of(child.since))
+
+
+def _supervisor_of(member: str) -> str:
+    return agent_name(member.rpartition("/")[0])
 
 
 def _differs(new: ActorView, old: ActorView | None) -> bool:

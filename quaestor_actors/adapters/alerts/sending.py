@@ -24,6 +24,7 @@ from quaestor_actors.core.alerts.placeholders import secrets_in
 from quaestor_actors.core.operator.masking import Masker
 from quaestor_actors.core.operator.secret_values import select_credentials
 from quaestor_actors.core.spec import ReceiverSpec
+from quaestor_actors.files import bounded
 from quaestor_actors.files.secret_file import REPLACED, describe_failure, read_secret_file
 
 DEADLINE_S = 30.0
@@ -52,7 +53,9 @@ class Sending:
         is_late = not select.select([self.pidfd], [], [], 0)[0]
         if is_late:
             os.killpg(self._pid, signal.SIGKILL)
-        _, status = os.waitpid(self._pid, 0)
+        # Even a killed process may wait for a file system.
+        reaping = bounded.Call(os.waitpid, self._pid, 0)
+        status = reaping.result()[1] if reaping.wait(bounded.PATIENCE_S if is_late else DEADLINE_S) else 0
         os.close(self.pidfd)
         with self._answer as answer:
             answer.seek(0)

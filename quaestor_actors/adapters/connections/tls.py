@@ -22,6 +22,7 @@ from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine.file_watch import Signature, signature_of
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.secret_file import PRIVATE_KEY, UNCHECKED, RefusedFileError, Rules, load_secret
 
 if TYPE_CHECKING:
@@ -45,6 +46,7 @@ A connection that has just begun needs microseconds. The rest is for an overload
 _KEPT = 32
 """The number of different client credentials in the cache. Making one means parsing the trusted roots."""
 
+_OWN_DESCRIPTORS = ("/dev/fd/", "/proc/self/fd/", "/dev/stdin")
 _SERVER_KEYS = ("certificate", "privateKeyFile", "caCertificateFile")
 
 _log = logging.getLogger(__name__)
@@ -241,6 +243,9 @@ class ServerCertificate:
             self._current = self._load()
         except _UnusableError as error:
             _log.error("the previous certificate stays in use: %s", error)
+            if isinstance(error.__cause__, UnresponsiveError):
+                # The same files may be usable at the next look.
+                self._signature = ()
         else:
             _log.info("new connections get the new certificate in %s", self._certificate)
 
@@ -395,18 +400,21 @@ def system_roots() -> str | None:
     Raises:
         OperationError: The variable names a missing file. Trusting other roots instead would be unsafe.
     """
-    paths = ssl.get_default_verify_paths()
-    named = os.environ.get(paths.openssl_cafile_env)
-    if named and paths.cafile != named:
-        raise OperationError(f"{paths.openssl_cafile_env} names {named}, and there is no such file")
-    return paths.cafile
+    if not (named := os.environ.get("SSL_CERT_FILE")):
+        return ssl.get_default_verify_paths().cafile
+    if signature_of(Path(named)) is None:
+        raise OperationError(f"SSL_CERT_FILE names {named}, and there is no such file")
+    return named
 
 
 def _read(path: str, rules: Rules, *, at: int) -> bytes:
     try:
-        return load_secret(path, rules)
+        # A shell hands a command the output of another one in this way: `--client-key <(...)`.
+        return Path(path).read_bytes() if path.startswith(_OWN_DESCRIPTORS) else load_secret(path, rules)
     except RefusedFileError as error:
         raise _UnusableError(path, f"is unusable: {error}", at=at) from error
+    except UnresponsiveError as error:
+        raise _UnusableError(path, "does not answer", at=at) from error
     except OSError as error:
         raise _UnusableError(path, f"cannot be read: {error.strerror}", at=at) from error
 

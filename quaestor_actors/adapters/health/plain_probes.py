@@ -16,6 +16,7 @@ import asyncio
 import os
 import re
 import shlex
+import shutil
 import signal
 import ssl
 import subprocess
@@ -36,6 +37,7 @@ from quaestor_actors.adapters.connections.server_connection import brief
 from quaestor_actors.adapters.connections.tcp import LINE_LIMIT, cause_of, connection
 from quaestor_actors.adapters.connections.tls import client_context
 from quaestor_actors.adapters.health.grpc_health import HealthReport
+from quaestor_actors.adapters.machine import spawning
 from quaestor_actors.adapters.members.launching import without_secrets
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.member.state import Health
@@ -43,10 +45,15 @@ from quaestor_actors.core.placeholders import filled
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError
+from quaestor_actors.files import bounded
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.folder_names import followed, moved_away
 
 CHECKS_AT_ONCE = 32
 """The limit of simultaneous checks. Others wait, and their timeouts start after the wait."""
+
+LONGEST_TURN_S = 1.0
+"""A check that takes longer no longer counts. Else the hung members of one agent would delay the checks of all."""
 
 FIRST_PAUSE_S = 0.02
 
@@ -213,13 +220,23 @@ class PlainProbes(Generic[Key]):
         return partial(_get, target, port)
 
     async def _in_turn(self, key: Key, check: Check) -> Verdict:
-        async with self._turns:
-            began = time.monotonic()
-            try:
-                return await check()
-            finally:
-                if self._on_check is not None:
-                    self._on_check(key, time.monotonic() - began)
+        await self._turns.acquire()
+        began, has_turn = time.monotonic(), True
+
+        def end_turn() -> None:
+            nonlocal has_turn
+            if has_turn:
+                has_turn = False
+                self._turns.release()
+
+        timer = asyncio.get_running_loop().call_later(LONGEST_TURN_S, end_turn)
+        try:
+            return await check()
+        finally:
+            timer.cancel()
+            end_turn()
+            if self._on_check is not None:
+                self._on_check(key, time.monotonic() - began)
 
     def _heard(self, key: Key, verdict: Verdict) -> None:
         report = HealthReport(key=key, health=verdict.health, detail=verdict.detail, services=())
@@ -416,6 +433,9 @@ class CommandProbe:
         self._working_directory = working_directory
         self._links = links
         self._run: _RunningCommand | None = None
+        self._starting: bounded.Call[subprocess.Popen[bytes]] | None = None
+        self._awaited = ""
+        """The path that the start has touched last."""
 
     async def succeeds(self, *, timeout_s: float) -> Verdict:
         """Check whether the command exits with code 0 in time. After the timeout, its whole process group is killed."""
@@ -423,9 +443,11 @@ class CommandProbe:
             async with AwakeTimeout(timeout_s):
                 if self._run is not None:
                     await self._run.ended.wait()
-                self._run = _RunningCommand(self._start())
+                self._run = _RunningCommand(await self._start_on_thread())
                 await self._run.ended.wait()
         except TimeoutError:
+            if self._starting is not None:
+                return Verdict(health=Health.TIMEOUT, detail=brief(str(UnresponsiveError(self._awaited))))
             return Verdict(health=Health.TIMEOUT, detail=f"the command did not end within {timeout_s:g} s")
         except (OSError, ValueError) as error:
             # ValueError: an unclosed quote, a NUL, or `=` in a variable's name.
@@ -434,11 +456,30 @@ class CommandProbe:
             await self._end()
         return _judge_command(self._run)
 
+    async def _start_on_thread(self) -> subprocess.Popen[bytes]:
+        """Start the command. A start that has outlasted the last check ends first, so threads do not pile up."""
+        if self._starting is not None:
+            await _await_end(self._starting)
+        call = self._starting = bounded.Call(self._start)
+        try:
+            await _await_end(call)
+        except asyncio.CancelledError:
+            call.abandon(_discard)
+            raise
+        self._starting = None
+        return call.result()
+
     def _start(self) -> subprocess.Popen[bytes]:
+        self._awaited = next((link for link, _ in self._links), self._command)
         moved = moved_away(self._links)
         arguments = [followed(self._filled(argument), moved) for argument in shlex.split(self._command)]
         if not arguments:
             raise ValueError("it is empty")
+        directory = None if self._working_directory is None else followed(self._working_directory, moved)
+        for path in filter(None, (directory, arguments[0])):
+            self._awaited = path
+            if spawning.POPEN_BLOCKS_THREADS or path is directory:
+                bounded.ask_server(shutil.which(path) or path)
         return subprocess.Popen(
             arguments,
             stdin=subprocess.DEVNULL,
@@ -449,7 +490,7 @@ class CommandProbe:
                 **without_secrets(os.environ),
                 **{name: followed(value, moved) for name, value in self._environment.items()},
             },
-            cwd=None if self._working_directory is None else followed(self._working_directory, moved),
+            cwd=directory,
             start_new_session=True,
         )
 
@@ -461,6 +502,23 @@ class CommandProbe:
         with suppress(TimeoutError):
             async with asyncio.timeout(KILL_WAIT_S):
                 await self._run.ended.wait()
+
+
+async def _await_end(call: bounded.Call[subprocess.Popen[bytes]]) -> None:
+    loop, ended = asyncio.get_running_loop(), asyncio.Event()
+
+    def wake() -> None:
+        # The loop may have ended meanwhile.
+        with suppress(RuntimeError):
+            loop.call_soon_threadsafe(ended.set)
+
+    call.on_end(wake)
+    await ended.wait()
+
+
+def _discard(process: subprocess.Popen[bytes]) -> None:
+    with process:
+        os.killpg(process.pid, signal.SIGKILL)
 
 
 class _RunningCommand:

@@ -1,4 +1,4 @@
-"""Why a folder cannot be written: no space, no inodes, a quota, a read-only disk."""
+"""Why a folder cannot be written: no space, no inodes, a quota, a read-only disk, one that does not answer."""
 
 from __future__ import annotations
 
@@ -6,6 +6,9 @@ import errno
 import os
 from collections.abc import Iterable
 from pathlib import Path
+
+from quaestor_actors.files import bounded, paths
+from quaestor_actors.files.bounded import UnresponsiveError
 
 _TRIAL = bytes(4096)
 _UNSUPPORTED = frozenset({errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL})
@@ -17,6 +20,13 @@ def fault_of(directory: Path) -> str:
 
     The test file has no name, so no other program sees it.
     """
+    try:
+        return bounded.read(directory, _try_to_write, directory)
+    except UnresponsiveError as error:
+        return str(error)
+
+
+def _try_to_write(directory: Path) -> str:
     try:
         trial = os.open(directory, os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
         try:
@@ -32,7 +42,14 @@ def fault_of(directory: Path) -> str:
 
 
 def forbids(directory: Path) -> bool:
-    """Return whether a folder is missing, and cannot be created because of a fault of its disk."""
+    """Return whether a folder does not answer, or is missing and cannot be created because of a fault of its disk."""
+    try:
+        return bounded.read(directory, _is_forbidden, directory)
+    except UnresponsiveError:
+        return True
+
+
+def _is_forbidden(directory: Path) -> bool:
     parent = next(each for each in directory.absolute().parents if each.is_dir())
     return not directory.is_dir() and bool(_fault_of_disk(parent))
 
@@ -55,5 +72,12 @@ def _fault_of_disk(directory: Path) -> str:
 
 def faults_of(directories: Iterable[Path]) -> list[str]:
     """Return the fault of each disk that holds some of these folders."""
-    disks = {each.stat().st_dev: each for each in directories if each.is_dir()}
+    disks: dict[object, Path] = {}
+    for each in directories:
+        try:
+            disks[paths.stat(each).st_dev] = each
+        except (FileNotFoundError, NotADirectoryError):
+            continue
+        except OSError:
+            disks[each] = each
     return [fault for each in disks.values() if (fault := fault_of(each))]

@@ -4,23 +4,37 @@ from __future__ import annotations
 
 import glob
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
+
+from quaestor_actors.files import bounded
+from quaestor_actors.files.bounded import UnresponsiveError
 
 Signature = tuple[str, int, int, int, int, int] | None
 """Of a file: its real folder, because a link may lead to the same file in another one; its inode, size and time; and
 its mode and owner, which decide whether a secret file is used.
 """
+Match = tuple[str, int, int]
+"""The name, the inode and the time of the last change of a file. That time also follows `chmod`."""
+
+_signatures: dict[Path, Signature] = {}
+"""Of each file when it last answered."""
 
 
 class FileWatch:
-    """Compares files with their former state. The caller asks again and again, at its own pace."""
+    """Compares files with their former state. The caller asks again and again, at its own pace.
+
+    A file that does not answer counts as unchanged.
+    """
 
     def __init__(self, paths: Iterable[Path]) -> None:
         """Take the files as they are now; missing ones may be created later."""
         self._paths = tuple(paths)
         self._patterns: frozenset[str] = frozenset()
+        self._matches: dict[str, tuple[Match, ...]] = {}
+        """The files of each pattern when it last answered."""
         self._known = self._last = self._signature()
 
     def follow(self, patterns: Iterable[str], *, read_at_ns: int) -> None:
@@ -47,22 +61,43 @@ class FileWatch:
         self._known = self._last
         return True
 
-    def _signature(self) -> tuple[tuple[Signature, ...], frozenset[tuple[str, int, int]]]:
-        return tuple(signature_of(path) for path in self._paths), frozenset(_matches(self._patterns))
+    def _signature(self) -> tuple[tuple[Signature, ...], frozenset[Match]]:
+        try:
+            # There may be hundreds, and they are checked every second.
+            return bounded.read("the configuration", self._check_each, self._patterns)
+        except UnresponsiveError:
+            return self._check_each(self._patterns)
+
+    def _check_each(self, patterns: frozenset[str]) -> tuple[tuple[Signature, ...], frozenset[Match]]:
+        matches = {pattern: self._matches.get(pattern, ()) for pattern in patterns}
+        for pattern in patterns:
+            with suppress(UnresponsiveError):
+                matches[pattern] = bounded.read(pattern, _find_matches, pattern)
+        self._matches = matches
+        return tuple(map(signature_of, self._paths)), frozenset(chain.from_iterable(matches.values()))
 
 
-def _matches(patterns: Iterable[str]) -> Iterator[tuple[str, int, int]]:
-    """Yield the name, the inode and the time of the last change of each file. That time also follows `chmod`."""
-    for pattern in patterns:
-        for name in glob.iglob(pattern):  # noqa: PTH207 - absolute patterns
-            # Reading it will report the reason.
-            with suppress(OSError):
-                found = os.stat(name)  # noqa: PTH116 - a text
-                yield name, found.st_ino, found.st_ctime_ns
+def _find_matches(pattern: str) -> tuple[Match, ...]:
+    matches = []
+    for name in glob.iglob(pattern):  # noqa: PTH207 - absolute patterns
+        # Reading it will report the reason.
+        with suppress(OSError):
+            found = os.stat(name)  # noqa: PTH116 - a text
+            matches.append((name, found.st_ino, found.st_ctime_ns))
+    return tuple(matches)
 
 
 def signature_of(path: Path) -> Signature:
-    """Return the signature of a file, which differs after each change; None: it is missing, or inaccessible."""
+    """Return the signature of a file, which differs after each change; None: it is missing, or inaccessible.
+
+    While the file does not answer, that is its last signature. So a certificate that is in use stays in use.
+    """
+    with suppress(UnresponsiveError):
+        _signatures[path] = bounded.read(path, _read_signature, path)
+    return _signatures.get(path)
+
+
+def _read_signature(path: Path) -> Signature:
     try:
         found = path.stat()
     except OSError:

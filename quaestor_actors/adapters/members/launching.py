@@ -1,12 +1,14 @@
 """Starts a member's process with everything that its `LaunchSpec` asks for, or explains why it does not start.
 
 Most members are started by posix_spawn(3), in a third of a millisecond. A folder, a umask, a user or limits of
-their own need a real fork, which takes some milliseconds.
+their own need a real fork, which takes some milliseconds. No step waits long for a user's path or name: see
+`files.bounded`.
 """
 
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import errno
 import functools
 import os
@@ -21,6 +23,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from quaestor_actors.adapters.machine import spawning
 from quaestor_actors.adapters.machine.file_limit import limit_of_the_user
 from quaestor_actors.adapters.members import etcd_start, member_groups
 from quaestor_actors.adapters.members.marks import MEMBER_VARIABLE, branded_children
@@ -32,13 +35,17 @@ from quaestor_actors.core.member.telemetry import named_variables, without_names
 from quaestor_actors.core.placeholders import filled
 from quaestor_actors.core.spec import KEY_VALUE_STORE, UNLIMITED
 from quaestor_actors.errors import SpawnError
+from quaestor_actors.files import bounded, paths
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.folder_names import followed, moved_away, replaced_current_folder
-from quaestor_actors.serving.name_lookups import timed_lookup
 
 _NOT_INHERITED = frozenset({STORE_PASSWORD_VARIABLE, MEMBER_VARIABLE})
 _STDERR = 2
+_POLL_S = 0.01
 _FIRST_LINE = 256
 """The system reads no more of a script to find its interpreter; see execve(2)."""
+_MOST_GROUPS = 65_536
+"""NGROUPS_MAX of Linux."""
 _DEFAULT_SHELL = "/bin/sh"
 """The meaning of an empty field in the user database; see passwd(5)."""
 
@@ -54,16 +61,18 @@ def start_process(
     if spec.working_directory is None and (folder := replaced_current_folder()) is not None:
         # Another folder has taken the name of the one in which the cluster was launched.
         spec = replace(spec, working_directory=folder)
-    spec = in_its_release(spec)
-    account = account_of(spec)
-    variables = _variables(spec, account, mark=mark, port=port, environment=environment)
-    log = _open_log(log_path)
     try:
+        spec = in_its_release(spec)
+        account = account_of(spec)
+        variables = _variables(spec, account, mark=mark, port=port, environment=environment)
         command = etcd_start.command(command_line(spec, port), user=spec.user)
-        with branded_children(mark), limit_of_the_user():
-            if _is_plain(spec, account):
-                return _start_plain(command, variables, log)
-            return _start_prepared(spec, account, command, variables, log)
+        log = _open_log(log_path)
+        try:
+            return _start(spec, account, command, variables, log, mark)
+        finally:
+            os.close(log)
+    except UnresponsiveError as error:
+        raise SpawnError(str(error)) from error
     except OSError as error:
         raise SpawnError(_start_fault(spec, error)) from error
     except subprocess.SubprocessError as error:
@@ -71,12 +80,14 @@ def start_process(
     except ValueError as error:
         # An unclosed quote, a NUL, or `=` in a variable's name; a specification from Python may have them.
         raise SpawnError(f"{error}; check the arguments and the environment of agent {spec.agent_type}") from error
-    finally:
-        os.close(log)
 
 
 def in_its_release(spec: LaunchSpec) -> LaunchSpec:
-    """Return a specification that leads to its release, even if the links in it lead to another one by now."""
+    """Return a specification that leads to its release, even if the links in it lead to another one by now.
+
+    Raises:
+        UnresponsiveError: a link does not answer.
+    """
     moved = moved_away(spec.links)
     if not moved:
         return spec
@@ -112,12 +123,14 @@ def command_line(spec: LaunchSpec, port: int | None) -> list[str]:
     Raises:
         SpawnError: there is no executable.
         ValueError: a quote in the arguments is not closed.
+        UnresponsiveError: the program does not answer.
     """
     if spec.executable is None:
         raise SpawnError(f"no executable; set executablePath of agent {spec.agent_type}")
     arguments = [filled(argument, host_name=spec.host_name, port=port) for argument in _split(spec.arguments)]
-    interpreted = spec.executable.endswith(".py") and not os.access(spec.executable, os.X_OK)
-    return [*([sys.executable] if interpreted else []), spec.executable, *arguments]
+    program = spec.executable
+    interpreted = program.endswith(".py") and not bounded.read(program, os.access, program, os.X_OK)
+    return [*([sys.executable] if interpreted else []), program, *arguments]
 
 
 # The environment
@@ -191,25 +204,35 @@ def account_of(spec: LaunchSpec) -> Account | None:
     Every start looks it up anew, so a changed group membership counts from the next start on.
 
     Raises:
-        SpawnError: there is no such user, or this process may not become that user.
+        SpawnError: there is no such user, this process may not become that user, or the name service does not answer.
     """
     if spec.user is None:
         return None
-    with timed_lookup():
-        entry = _find_user(spec.user)
-    if entry is None:
+    try:
+        account = bounded.read(f"the name service for the user {spec.user}", _find_account, spec.user)
+    except UnresponsiveError as error:
+        raise SpawnError(str(error)) from error
+    if account is None:
         raise SpawnError(
             f"there is no user '{spec.user}' on this machine; create it, or name one that `getent passwd` lists"
         )
-    if os.geteuid() not in {0, entry.pw_uid}:
+    if os.geteuid() not in {0, account.uid}:
         raise SpawnError(f"only root can start members as {spec.user}; run the cluster as root, or remove `user`")
-    with timed_lookup():
-        groups = tuple(os.getgrouplist(entry.pw_name, entry.pw_gid))
+    return account
+
+
+def _find_account(user: str) -> Account | None:
+    if (entry := _find_user(user)) is None:
+        return None
+    # `os.getgrouplist` would hold the interpreter's lock while it waits.
+    groups, count = (ctypes.c_uint32 * _MOST_GROUPS)(), ctypes.c_int(_MOST_GROUPS)
+    getgrouplist = ctypes.CDLL(None).getgrouplist
+    getgrouplist(os.fsencode(entry.pw_name), ctypes.c_uint32(entry.pw_gid), groups, ctypes.byref(count))
     return Account(
         name=entry.pw_name,
         uid=entry.pw_uid,
         gid=entry.pw_gid,
-        groups=groups,
+        groups=tuple(groups[: count.value]),
         home=entry.pw_dir,
         shell=entry.pw_shell or _DEFAULT_SHELL,
     )
@@ -242,7 +265,7 @@ def _open_log(path: Path) -> int:
     except OSError as error:
         raise SpawnError(
             f"cannot write its output: {error.strerror}: {path}; "
-            "the directory must be writable, and the file must not be a link"
+            "the directory must be writable, and the file must be neither a link nor a pipe without a reader"
         ) from error
 
 
@@ -255,22 +278,50 @@ def _has_limits(spec: LaunchSpec) -> bool:
     return bool(spec.rlimits) or spec.control_group is not None
 
 
-def _start_plain(command: list[str], environment: Mapping[str, str], log: int) -> int:
-    """Start a process the fast way: `subprocess.Popen` takes three times as long."""
-    signals = _prepare_once()
-    return os.posix_spawn(
-        command[0],
-        command,
-        environment,
-        # In this order the log may have any number, also one of the three.
-        file_actions=[
-            (os.POSIX_SPAWN_DUP2, log, 1),
-            (os.POSIX_SPAWN_DUP2, log, 2),
-            (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-        ],
-        setsid=True,
-        setsigdef=signals,
-    )
+def _start(
+    spec: LaunchSpec, account: Account | None, command: list[str], environment: Mapping[str, str], log: int, mark: str
+) -> int:
+    """Start a process on another thread. If it is slow to become its program, it counts as started.
+
+    Raises:
+        UnresponsiveError: its directory or program does not answer; the process is killed.
+    """
+    if _is_plain(spec, account):
+        # `subprocess.Popen` takes three times as long.
+        start = functools.partial(spawning.spawn, command, environment, output=log, defaults=_prepare_once())
+    else:
+        start = functools.partial(_start_prepared, spec, account, command, environment, log)
+    with branded_children(mark), limit_of_the_user():
+        call = bounded.Call(start)
+        call.wait(bounded.patience_s())
+    while not call.wait(_POLL_S):
+        for pid in spawning.unstarted_children(call.thread_id):
+            try:
+                check_paths(spec)
+            except UnresponsiveError:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+                call.abandon(lambda killed: os.waitpid(killed, 0))
+                raise
+            return call.result() if call.wait(0) else pid
+    return call.result()
+
+
+def check_paths(spec: LaunchSpec) -> None:
+    """Check that the directory, the program and the interpreter of a start answer, whether they exist or not.
+
+    Raises:
+        UnresponsiveError: one of them does not.
+    """
+    if spec.working_directory is not None:
+        paths.require_answer(spec.working_directory)
+    try:
+        if spec.executable is not None:
+            missing_interpreter(spec.executable)
+    except UnresponsiveError:
+        raise
+    except OSError:
+        return
 
 
 @functools.cache
@@ -321,7 +372,8 @@ def _start_prepared(
         user=switch.uid if switch else None,
         group=switch.gid if switch else None,
         extra_groups=switch.groups if switch else None,
-        preexec_fn=prepare,  # noqa: PLW1509 - our callers have no threads, and limits can be set in no other way
+        # With a function it forks, and then waits without the interpreter's lock.
+        preexec_fn=prepare or (os.getpid if spawning.POPEN_BLOCKS_THREADS else None),  # noqa: PLW1509 - it takes no lock, and limits can be set in no other way
     )
     # `processes.reap` reaps it through its pidfd, so Popen must not wait for it.
     child.returncode = 0
@@ -383,14 +435,23 @@ def missing_interpreter(path: str) -> str:
     """Return that the interpreter in the first line of a script does not exist; empty if it does, or there is none.
 
     Raises:
-        OSError: the script cannot be read.
+        OSError: the script cannot be read, or it or its interpreter does not answer.
     """
-    with Path(path).open("rb") as program:
-        first = program.read(_FIRST_LINE)
-    words = first.partition(b"\n")[0].removeprefix(b"#!").split() if first.startswith(b"#!") else []
-    if not words or os.path.exists(words[0]):  # noqa: PTH110 - Path's raises where a folder may not be entered
+    first = bounded.read(path, _read_first_line, path)
+    words = first.removeprefix(b"#!").split() if first.startswith(b"#!") else []
+    if not words or bounded.read(interpreter := os.fsdecode(words[0]), _is_there, interpreter):
         return ""
-    return f"there is no program {os.fsdecode(words[0])}, which the first line of {path} names"
+    return f"there is no program {interpreter}, which the first line of {path} names"
+
+
+def _read_first_line(path: str) -> bytes:
+    with paths.open_regular(path) as program:
+        return program.read(_FIRST_LINE).partition(b"\n")[0]
+
+
+def _is_there(path: str) -> bool:
+    bounded.ask_server(path)
+    return os.path.exists(path)  # noqa: PTH110 - Path's raises where a folder may not be entered
 
 
 def _preparation_fault(spec: LaunchSpec) -> str:

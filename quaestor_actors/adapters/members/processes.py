@@ -116,10 +116,11 @@ def signal_group(watched: WatchedProcess, number: signal.Signals) -> None:
     try:
         try:
             os.killpg(watched.process.pid, number)
-        except PermissionError:
+        except (PermissionError, ProcessLookupError):
+            # It belongs to another user, or still waits for its directory, and has no group yet.
             system_calls.pidfd_send_signal(watched.pidfd, number)
     except ProcessLookupError:
-        # The process has just ended and its group is empty; its pidfd reports that next.
+        # The process has just ended; its pidfd reports that next.
         return
 
 
@@ -202,6 +203,7 @@ def activity_of(process: ProcessId) -> ProcessActivity | None:
     return ProcessActivity(
         processor_s=(int(fields[11]) + int(fields[12])) / _TICKS_PER_S,
         waits=fields[0] in _WAITING,
+        is_blocked=fields[0] == b"D",
         queued_s=proc_stat.queued_s(f"/proc/{process.pid}"),
     )
 

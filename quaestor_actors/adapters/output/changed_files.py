@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from quaestor_actors.adapters.output.file_watch import FileWatch
+from quaestor_actors.files import bounded
+from quaestor_actors.files.bounded import UnresponsiveError
 
 POLL_S = 0.25
 """How often a reader looks at a file that cannot be watched: it is missing, or the user has no watch left."""
@@ -43,13 +45,10 @@ class FileChanges:
         """Report the next change of a file, or the next new file in a folder; return whether that is possible."""
         if self._watch is None:
             return False
-        number = self._watch.add_folder(path) if path.is_dir() else self._watch.add(path)
-        if number is None:
-            # The file is missing: it will appear in its folder, or the folder in another one.
-            number = self._watch.add_folder(next(each for each in path.parents if each.is_dir()))
-            if path.exists():
-                # It has appeared in this moment.
-                return False
+        try:
+            number = bounded.write(path, _add_watch, self._watch, path)
+        except UnresponsiveError:
+            return False
         if number is None:
             return False
         self._paths.setdefault(number, set()).add(path)
@@ -64,6 +63,16 @@ class FileChanges:
         }
         for reader in self._readers:
             reader.report(changed)
+
+
+def _add_watch(watch: FileWatch, path: Path) -> int | None:
+    number = watch.add_folder(path) if path.is_dir() else watch.add(path)
+    if number is not None:
+        return number
+    # The file is missing: it will appear in its folder, or the folder in another one.
+    number = watch.add_folder(next(each for each in path.parents if each.is_dir()))
+    # It may have appeared in this moment.
+    return None if path.exists() else number
 
 
 class ChangedFiles:

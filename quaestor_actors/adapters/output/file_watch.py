@@ -13,6 +13,9 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 
+from quaestor_actors.files import bounded
+from quaestor_actors.files.bounded import UnresponsiveError
+
 _MODIFY, _ATTRIBUTES, _DELETE_SELF, _MOVE_SELF = 0x2, 0x4, 0x400, 0x800
 _CREATED, _MOVED_TO = 0x100, 0x80
 _ONE_SHOT = 0x80000000
@@ -47,8 +50,15 @@ class FileWatch:
     def _add(self, path: Path, changes: int) -> int | None:
         if self.fd is None:
             return None
-        number = self._libc.inotify_add_watch(self.fd, os.fsencode(path), ctypes.c_uint32(changes | _ONE_SHOT))
+        try:
+            number = bounded.write(path, self._add_watch, path, changes)
+        except UnresponsiveError:
+            return None
         return number if number >= 0 else None
+
+    def _add_watch(self, path: Path, changes: int) -> int:
+        number: int = self._libc.inotify_add_watch(self.fd, os.fsencode(path), ctypes.c_uint32(changes | _ONE_SHOT))
+        return number
 
     def changed(self) -> tuple[set[int], bool]:
         """Return the watches that have ended with a change, and whether the kernel has lost some reports."""

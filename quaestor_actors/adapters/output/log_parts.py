@@ -13,6 +13,7 @@ from typing import BinaryIO
 from quaestor_actors.adapters.output.line_times import LineTimes, times_of
 from quaestor_actors.adapters.output.rotation import numbered
 from quaestor_actors.errors import OperationError
+from quaestor_actors.files import paths
 
 _BLOCK_BYTES = 65536
 """A command may read the logs of a thousand members at the same time."""
@@ -88,7 +89,7 @@ def _parts(path: Path, wanted: WantedLines, files: ExitStack) -> list[_Part]:
         if missing == 0 or room == 0:
             break
         try:
-            file = files.enter_context(name.open("rb"))
+            file = files.enter_context(paths.open_regular(name))
             status = os.fstat(file.fileno())
             times = times_of(path, name, status, names, is_watched=wanted.is_watched) if wanted.needs_times else None
             first, last = _period(file, status.st_size, times, wanted)

@@ -15,6 +15,7 @@ from quaestor_actors.adapters.output.log_parts import WantedLines, inode_of, lin
 from quaestor_actors.adapters.output.rotation import numbered
 from quaestor_actors.core.crossing import Crossing
 from quaestor_actors.core.member.last_error import error_in
+from quaestor_actors.files import bounded, paths
 
 TimedLine = tuple[float | None, bytes]
 """When a line was written, in seconds since the epoch, or None if that is not known; and the line."""
@@ -124,15 +125,19 @@ def last_error(
 def _end_of(path: Path, since: int, until: int | None, at_most: int) -> list[str]:
     """Return the last lines that were written to a file between two sizes; none if it cannot be read."""
     try:
-        with path.open("rb") as file:
-            size = os.fstat(file.fileno()).st_size
-            end = size if until is None else min(size, until)
-            begin = since if since <= end else 0
-            start = max(begin, end - at_most)
-            file.seek(start)
-            text = file.read(end - start).decode(errors="replace")
+        return bounded.read(path, _read_end, path, since, until, at_most)
     except OSError:
         return []
+
+
+def _read_end(path: Path, since: int, until: int | None, at_most: int) -> list[str]:
+    with paths.open_regular(path) as file:
+        size = os.fstat(file.fileno()).st_size
+        end = size if until is None else min(size, until)
+        begin = since if since <= end else 0
+        start = max(begin, end - at_most)
+        file.seek(start)
+        text = file.read(end - start).decode(errors="replace")
     pieces = text.replace("\r", "\n").split("\n")
     # The beginning of the first line was not read.
     if start == begin:
@@ -352,7 +357,7 @@ def _end_of_lines(path: Path) -> int:
 
 def _read(path: Path, offset: int, *, at_most: int = AT_ONCE) -> bytes:
     try:
-        with path.open("rb") as file:
+        with paths.open_regular(path) as file:
             file.seek(offset)
             return file.read(at_most)
     except FileNotFoundError:

@@ -8,10 +8,12 @@ in memory.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import fcntl
 import os
 import stat
+import threading
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -21,6 +23,8 @@ from quaestor_actors.adapters.output import rotation
 from quaestor_actors.adapters.output.rotation import LogRotationError
 from quaestor_actors.adapters.output.write_times import WriteTimes
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.files import bounded, mounts
+from quaestor_actors.files.bounded import UnresponsiveError
 
 _OUTPUTS = (1, 2)
 _QUIET_CHECKS = 10
@@ -35,8 +39,10 @@ _UNTIL_RESTART = (
 IN_MEMORY = "log in memory"
 """The file could not be opened when the member started."""
 _UNTIL_WRITABLE = "until the member is restarted, its output waits in memory, and is moved there as soon as possible"
-_TEMPORARY = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO, errno.ESTALE, errno.ENOENT})
-"""Errors that may pass: the disk is full or broken, or a user has removed the folder."""
+_TEMPORARY = frozenset(
+    {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO, errno.ESTALE, errno.ENOENT, errno.ETIMEDOUT, errno.ENOTCONN}
+)
+"""Errors that may pass: the disk is full, broken or does not answer, or a user has removed the folder."""
 _MOST_HELD = 10_000_000
 """Bytes. Output that cannot be moved is discarded when there is more of it."""
 
@@ -48,10 +54,31 @@ def open_output(path: Path) -> int:
         OSError: the file cannot be written for a lasting reason.
     """
     try:
-        return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, rotation.PRIVATE)
+        return bounded.write(path, _open_to_append, path, release=os.close)
     except OSError as error:
         if error.errno not in _TEMPORARY:
             raise
+    return open_in_memory(path)
+
+
+def _open_to_append(path: Path) -> int:
+    # Without O_NONBLOCK, opening a pipe would wait for a reader.
+    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
+    descriptor = os.open(path, flags, rotation.PRIVATE)
+    os.set_blocking(descriptor, True)
+    return descriptor
+
+
+def open_own_output(path: Path) -> int:
+    """Open the file for the output of quaestor's own processes; as `open_output`, but in memory on a remote disk.
+
+    Closing a file waits for its server. So with such a file open, they could not start or end while that is away.
+    """
+    return open_in_memory(path) if mounts.is_remote(path.parent) else open_output(path)
+
+
+def open_in_memory(path: Path) -> int:
+    """Open a file in memory whose content belongs into a log."""
     held = system_calls.memfd_create(path.name)
     fcntl.fcntl(held, fcntl.F_SETFL, os.O_APPEND)
     return held
@@ -83,6 +110,9 @@ class OutputFile:
         self._same_checks = 0
         """How many checks in a row have found nothing new."""
         self._times = WriteTimes(path, found)
+        self._in_use = threading.Lock()
+        """Held while a check runs, which may be long after its caller has gone on."""
+        self._is_closed = False
         self._removed: int | None = None
         """The descriptor of the file that has no name."""
 
@@ -97,8 +127,31 @@ class OutputFile:
             LogRotationError: the output cannot be moved; the next check tries again.
         """
         try:
+            return bounded.write(self._path, self._look_unless_closed)
+        except UnresponsiveError as error:
+            self._is_named_now = False
+            self._limit_memory()
+            raise LogRotationError(self._path, error.strerror or "") from error
+
+    def _limit_memory(self) -> None:
+        link = Path(f"/proc/{self._process.pid}/fd/{_OUTPUTS[0]}")
+        # The process may have ended, or belong to another user.
+        with contextlib.suppress(OSError):
+            if _is_in_memory(link.readlink(), self._path) and link.stat().st_size > _MOST_HELD:
+                os.truncate(link, 0)
+
+    def _look_unless_closed(self) -> Mishap | None:
+        try:
+            with self._in_use:
+                return None if self._is_closed else self._look()
+        finally:
+            if self._is_closed:
+                self.close()
+
+    def _look(self) -> Mishap | None:
+        try:
             if self._removed is not None:
-                _move(self._removed, self._path, self._size)
+                move_output(self._removed, self._path, self._size)
                 self._size = 0
                 self._times.note(self._path.stat())
                 return None
@@ -112,9 +165,14 @@ class OutputFile:
     @property
     def held(self) -> Path | None:
         """The file with the latest output, if that could not be moved to the file of that name."""
-        if self._removed is None or os.fstat(self._removed).st_size == 0:
-            return None
-        return Path(f"/proc/self/fd/{self._removed}")
+        held = None if self._removed is None else Path(f"/proc/self/fd/{self._removed}")
+        return held if held is not None and self._has_content(held) else None
+
+    def _has_content(self, held: Path) -> bool:
+        with contextlib.suppress(OSError):
+            is_in_memory = _is_in_memory(held.readlink(), self._path)
+            return (held.stat() if is_in_memory else bounded.read(self._path, os.stat, held)).st_size > 0
+        return False
 
     @property
     def at_rest(self) -> tuple[int, int] | None:
@@ -130,6 +188,12 @@ class OutputFile:
         """
         if self._is_named_now and self._size < max_bytes:
             return False
+        try:
+            return bounded.write(self._path, self._rotate, max_bytes, files)
+        except UnresponsiveError as error:
+            raise LogRotationError(self._path, error.strerror or "") from error
+
+    def _rotate(self, max_bytes: int, files: int) -> bool:
         if not rotation.rotate(self._path, max_bytes=max_bytes, files=files):
             return False
         self._times.emptied(is_moved=files > 0)
@@ -137,10 +201,14 @@ class OutputFile:
         return True
 
     def close(self) -> None:
-        """Close the file."""
-        if self._removed is not None:
-            os.close(self._removed)
-            self._removed = None
+        """Close the file; while a check still uses it, at the end of that check."""
+        self._is_closed = True
+        if self._in_use.acquire(blocking=False):
+            removed, self._removed = self._removed, None
+            self._in_use.release()
+            if removed is not None:
+                # Closing waits for a file server, too.
+                bounded.Call(os.close, removed).wait(bounded.patience_s())
 
     def _is_named(self) -> bool:
         try:
@@ -244,8 +312,8 @@ def _is_at(name: Path, status: os.stat_result) -> bool:
         return False
 
 
-def _move(removed: int, path: Path, start: int) -> None:
-    """Move the content of a removed file, from `start` on, to the file that has its name now."""
+def move_output(removed: int, path: Path, start: int = 0) -> None:
+    """Move the content of a file without a name, from `start` on, to the file that has its name now."""
     if os.fstat(removed).st_size == 0:
         return
     target = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, rotation.PRIVATE)

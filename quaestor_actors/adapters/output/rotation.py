@@ -11,6 +11,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from quaestor_actors.errors import QuaestorError
+from quaestor_actors.files import paths
+from quaestor_actors.files.bounded import NO_ANSWER
 
 PRIVATE = 0o600
 _LEAST_KEPT = 1_000_000
@@ -25,10 +27,8 @@ class LogRotationError(QuaestorError):
 
     def __init__(self, path: Path, cause: str) -> None:
         """Take the file and the system's error message."""
-        super().__init__(
-            f"cannot rotate {path}: {cause}; free some space and let this user write to its directory, "
-            "or lower maxBytes or files"
-        )
+        remedy = "; free some space and let this user write to its directory, or lower maxBytes or files"
+        super().__init__(f"cannot rotate {path}: {cause}{'' if cause == NO_ANSWER else remedy}")
         self.path = path
         self.cause = cause
 
@@ -40,7 +40,7 @@ class LogRotationError(QuaestorError):
 def size(path: Path) -> int:
     """Return the size of a file in bytes; 0 if it is missing or inaccessible."""
     try:
-        return path.stat().st_size
+        return paths.stat(path).st_size
     except OSError:
         return 0
 

@@ -15,12 +15,15 @@ import os
 import struct
 import time
 from array import array
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from math import inf
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.boot_clock import boot_clock, boot_id
 from quaestor_actors.adapters.output.rotation import PRIVATE, numbered
+from quaestor_actors.files import bounded, paths
+from quaestor_actors.files.bounded import UnresponsiveError
 
 LONGEST_PAUSE_S = 10.0
 """A supervisor looks at each log more often. If none has looked for so long, only the last line has a time."""
@@ -105,7 +108,7 @@ class Marks:
 def read_source(notes: Path) -> Source | None:
     """Return what a file of notes refers to; None: there is none, or it cannot be read."""
     try:
-        with notes.open("rb") as file:
+        with paths.open_regular(notes) as file:
             return _source_in(file.read(_HEADER.size))
     except OSError:
         return None
@@ -114,7 +117,8 @@ def read_source(notes: Path) -> Source | None:
 def read_notes(notes: Path) -> tuple[Source, Marks] | None:
     """Return all that is in a file of notes; None: there is none, or it cannot be read."""
     try:
-        data = notes.read_bytes()
+        with paths.open_regular(notes) as file:
+            data = file.read()
     except OSError:
         return None
     source, count = _source_in(data), (len(data) - _HEADER.size) // _MARK.size
@@ -134,7 +138,7 @@ def _end_of(notes: Path) -> tuple[Source, int, tuple[float, int]] | None:
     A supervisor may take over a thousand members at once, so it does not read all their marks.
     """
     try:
-        with notes.open("rb") as file:
+        with paths.open_regular(notes) as file:
             source = _source_in(file.read(_HEADER.size))
             count = (os.fstat(file.fileno()).st_size - _HEADER.size) // _MARK.size
             if source is None or count <= 0:
@@ -179,7 +183,8 @@ class WriteTimes:
         """Whether the last call could not write the notes."""
         if self._found is not None and self._found.st_size == 0:
             # This tells readers that no supervisor has missed the first lines.
-            self.note(self._found)
+            with suppress(UnresponsiveError):
+                bounded.write(log, self.note, self._found)
 
     def note(self, log: os.stat_result) -> None:
         """Note the size of the log and the time of its last write, if there was a write since the last call."""
@@ -327,7 +332,7 @@ def _booted() -> float:
 
 def _status(path: Path) -> os.stat_result | None:
     try:
-        return path.stat()
+        return paths.stat(path)
     except OSError:
         return None
 

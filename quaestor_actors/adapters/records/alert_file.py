@@ -14,6 +14,7 @@ from quaestor_actors.core.alerts.incidents import Incident
 from quaestor_actors.core.alerts.message import Message
 from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.errors import OperationError
+from quaestor_actors.files import bounded
 
 NAME = "alerts.json"
 """In the cluster's log directory."""
@@ -40,7 +41,7 @@ def load(directory: Path) -> Remembered:
     """
     path = directory / NAME
     try:
-        document = json.loads(path.read_text(encoding="utf-8"))
+        document = json.loads(bounded.read(path, path.read_text, "utf-8"))
         if document["version"] != VERSION:
             return Remembered()
         receivers = document["receivers"]
@@ -74,7 +75,7 @@ def save(directory: Path, remembered: Remembered) -> None:
         },
         "hosts": sorted(remembered.hosts),
     }
-    write_atomically(directory / NAME, json.dumps(document))
+    bounded.write(directory / NAME, write_atomically, directory / NAME, json.dumps(document))
 
 
 def _plain(letter: Letter) -> dict[str, Any]:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import errno
 import json
 import os
+import stat
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -23,6 +24,7 @@ from typing import BinaryIO
 from quaestor_actors.adapters.machine.boot_clock import boot_clock, boot_id
 from quaestor_actors.core.event import Event, from_document, to_document
 from quaestor_actors.errors import OperationError
+from quaestor_actors.files import paths
 
 MAX_BYTES = 1_000_000
 _LONGEST_EVENT = 16_384
@@ -54,6 +56,8 @@ class EventLog:
         flags = os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC
         descriptor = os.open(self.path, flags, 0o600)
         try:
+            if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+                raise OSError(errno.EINVAL, "it is not a regular file")
             if os.fstat(descriptor).st_size + len(data) > self._max_bytes:
                 self.path.replace(self._older)
                 fresh = os.open(self.path, flags, 0o600)
@@ -87,7 +91,7 @@ class EventFollower:
             OperationError: only another user can read them.
         """
         try:
-            newer = self._path.open("rb")
+            newer = paths.open_regular(self._path)
         except FileNotFoundError:
             return []
         except PermissionError as error:
@@ -101,7 +105,7 @@ class EventFollower:
 
     def _rest_of_older(self) -> list[bytes]:
         try:
-            older = older_of(self._path).open("rb")
+            older = paths.open_regular(older_of(self._path))
         except FileNotFoundError:
             return []
         with older:
@@ -247,7 +251,7 @@ def _last_line(path: Path, _inode: int, _size: int) -> bytes:
 def _end_of(path: Path, at_most: int) -> tuple[bytes, bool]:
     """Return the last whole lines of a file, and whether it has earlier ones."""
     try:
-        with path.open("rb") as file:
+        with paths.open_regular(path) as file:
             size = file.seek(0, os.SEEK_END)
             file.seek(max(0, size - at_most))
             data = file.read()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from contextlib import suppress
 from dataclasses import asdict, replace
 from itertools import pairwise
@@ -19,6 +19,7 @@ from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.operator.change import Canary
 from quaestor_actors.core.operator.history import Entry, Past, Result
 from quaestor_actors.errors import OperationError
+from quaestor_actors.files import bounded
 
 NAME = "history"
 """The folder in the cluster's log directory."""
@@ -31,7 +32,7 @@ _DAMAGED = (ValueError, KeyError, TypeError, AttributeError)
 class History:
     """The history in a folder.
 
-    What cannot be written stays in memory, and is written with the next entry. So a full disk prevents no change of a
+    What cannot be written stays in memory, and is written later. So a full disk prevents no change of a
     cluster, and no way back.
     """
 
@@ -39,19 +40,30 @@ class History:
         """Name the folder; the first entry creates it."""
         self._folder = folder
         self._unwritten: dict[int, Entry] = {}
+        self._guessed: set[int] = set()
+        """The numbers that were given while the folder could not be read. A file may have them already."""
         self._last = 0
+        self._last_proven: Entry | None = None
         self.fault = ""
         """Why the last entry could not be written, for people; empty: everything is written."""
 
     def read(self) -> Past:
         """Return all entries that can be read."""
+        try:
+            found, unreadable = bounded.read(self._folder, self._read_files)
+        except OSError as error:
+            found, unreadable = {}, [f"{self._folder}: {error.strerror}"]
+        found = found | self._unwritten_beside(found)
+        entries = _without_open_trials([entry for _, entry in sorted(found.items())])
+        return Past(entries=entries, unreadable=tuple(unreadable))
+
+    def _unwritten_beside(self, written: Container[int]) -> dict[int, Entry]:
+        return {n: each for n, each in self._unwritten.copy().items() if n not in self._guessed or n not in written}
+
+    def _read_files(self) -> tuple[dict[int, Entry], list[str]]:
         found: dict[int, Entry] = {}
         unreadable: list[str] = []
-        try:
-            files = self._files()
-        except OSError as error:
-            files, unreadable = {}, [f"{self._folder}: {error.strerror}"]
-        for number, path in sorted(files.items()):
+        for number, path in sorted(self._files().items()):
             try:
                 found[number] = _entry_in(path)
             except FileNotFoundError:
@@ -61,9 +73,7 @@ class History:
                 unreadable.append(f"{path}: {error.strerror}")
             except _DAMAGED as error:
                 unreadable.append(f"{path}: damaged, or of a later version ({error!r})")
-        found |= self._unwritten
-        entries = _without_open_trials([entry for _, entry in sorted(found.items())])
-        return Past(entries=entries, unreadable=tuple(unreadable))
+        return found, unreadable
 
     def add(
         self,
@@ -76,12 +86,15 @@ class History:
         set_aside: int | None = None,
     ) -> Entry:
         """Begin the next entry, on trial. If it cannot be written, `fault` says why."""
-        files: dict[int, Path] = {}
-        with suppress(OSError):
-            files = self._files()
-        last_good = self._last_good(files)
-        # A file that cannot be read keeps its number, too.
-        self._last = max(self._last, *files, 0) + 1
+        try:
+            # A file that cannot be read keeps its number, too.
+            last, last_good = bounded.read(self._folder, self._read_last)
+        except OSError:
+            last, last_good = 0, None
+            if not self._last or self._last in self._guessed:
+                self._guessed.add(self._last + 1)
+        self._last = max(self._last, last) + 1
+        good = [each for each in (last_good, self._last_proven) if each is not None]
         entry = Entry(
             number=self._last,
             at=time.time(),
@@ -89,7 +102,7 @@ class History:
             how=how,
             configuration=configuration,
             actions=actions,
-            former=None if last_good is None else last_good.number,
+            former=max((each.number for each in good), default=None),
             canary=canary,
             set_aside=set_aside,
         )
@@ -105,23 +118,41 @@ class History:
     def judge(self, entry: Entry, result: Result, reason: str = "") -> Entry:
         """Note the result of an entry. If it cannot be written, `fault` says why."""
         judged = replace(entry, result=result, reason=reason, judged_at=time.time())
+        self._last_proven = judged if result is Result.GOOD else self._last_proven
         self._write(judged)
         return judged
 
+    def _read_last(self) -> tuple[int, Entry | None]:
+        files = self._files()
+        return max(files, default=0), self._last_good(files)
+
     def _write(self, entry: Entry) -> None:
         self._unwritten[entry.number] = entry
+        self.write_rest()
+
+    def write_rest(self) -> None:
+        """Write the entries that are only in memory. If that is impossible, `fault` says why."""
+        entries = tuple(entry for _, entry in sorted(self._unwritten.items()))
+        if not entries:
+            return
         try:
-            make_private(self._folder, variables="QUAESTOR_LOG_DIR")
-            for number, each in sorted(self._unwritten.items()):
-                write_atomically(self._folder / f"{number}.json", _text_of(each), is_synced=True)
-                del self._unwritten[number]
-            self._remove_old()
+            bounded.write(self._folder, self._write_files, entries)
         except OperationError as error:
             self.fault = str(error)
         except OSError as error:
             self.fault = f"cannot write to {self._folder}: {error.strerror}"
         else:
             self.fault = ""
+            self._unwritten.clear()
+
+    def _write_files(self, entries: tuple[Entry, ...]) -> None:
+        make_private(self._folder, variables="QUAESTOR_LOG_DIR")
+        written = self._files()
+        for each in entries:
+            if each.number not in self._guessed or each.number not in written:
+                write_atomically(self._folder / f"{each.number}.json", _text_of(each), is_synced=True)
+                self._guessed.discard(each.number)
+        self._remove_old()
 
     def _remove_old(self) -> None:
         files = self._files()
@@ -136,9 +167,9 @@ class History:
 
     def _last_good(self, files: Mapping[int, Path]) -> Entry | None:
         """Return the last entry that was proven; read as few files as possible, because the launcher stays small."""
-        for number in sorted({*files, *self._unwritten}, reverse=True):
+        for number in sorted(files, reverse=True):
             with suppress(OSError, *_DAMAGED):
-                entry = self._unwritten.get(number) or _entry_in(files[number])
+                entry = _entry_in(files[number])
                 if entry.result is Result.GOOD:
                     return entry
         return None

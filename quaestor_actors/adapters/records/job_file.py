@@ -6,6 +6,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.job.record import Record, record_in, text_of
+from quaestor_actors.files import bounded
 
 
 class JobFile:
@@ -23,7 +24,7 @@ class JobFile:
             ValueError: it is damaged, or of another version.
         """
         try:
-            return record_in(self.path.read_text(encoding="utf-8"))
+            return record_in(bounded.read(self.path, self.path.read_text, "utf-8"))
         except (FileNotFoundError, NotADirectoryError):
             return Record()
 
@@ -33,4 +34,4 @@ class JobFile:
         Raises:
             OSError: the file could not be written.
         """
-        write_atomically(self.path, text_of(record))
+        bounded.write(self.path, write_atomically, self.path, text_of(record))

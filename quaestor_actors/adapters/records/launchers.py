@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.adapters.records import runtime_directory
+from quaestor_actors.files import bounded
 from quaestor_actors.files.folder_names import stable_name
 
 BALANCER_ALONE = re.compile(r"loadbalancer-[0-9]+")
@@ -81,7 +82,7 @@ def take_environment_of(pid: int) -> None:
         OSError: the other process has ended, or this user may not read it; nothing has changed.
     """
     variables = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
-    os.chdir(f"/proc/{pid}/cwd")
+    bounded.write(f"the directory of pid {pid}", os.chdir, f"/proc/{pid}/cwd")
     os.environb.clear()
     for name, is_variable, value in (each.partition(b"=") for each in variables):
         if is_variable:
@@ -103,6 +104,6 @@ def _running(environ: Mapping[str, str]) -> Iterator[tuple[Path, Path | None]]:
 
 def _is_same(one: Path, other: Path) -> bool:
     try:
-        return one.samefile(other)
+        return bounded.read(one, one.samefile, other)
     except OSError:
         return False

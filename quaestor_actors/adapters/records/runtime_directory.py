@@ -32,6 +32,8 @@ from quaestor_actors.files.running_code import Installation
 LOCK_NAME = "launcher.lock"
 SYSTEM_NAME = "system.json"
 ADMIN_PID_NAME = "admin.pid"
+COOKIE_COPY_NAME = "groups.cookie"
+"""The cookie that several hosts share: the launcher may have got it from its environment, or its file may hang."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,14 +9,13 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
+from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME
 from quaestor_actors.core.environment import STORE_USER_VARIABLE
 from quaestor_actors.core.etcd.flags import is_derived
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec, StoreSpec
 
 NAME = "stores.json"
-COOKIE_NAME = "groups.cookie"
-"""A copy of the cookie that several hosts share. The launcher may have got it from its environment alone."""
 
 
 class ClusterHost(NamedTuple):
@@ -99,7 +98,7 @@ def read(directory: Path) -> ClusterStores | None:
             has_other_hosts=bool(document["has_other_hosts"]),
             keeps_etcd=bool(document.get("keeps_etcd")),
             services=services,
-            host=None if own is None else ClusterHost(str(own[0]), str(own[1]), str(directory / COOKIE_NAME)),
+            host=None if own is None else ClusterHost(str(own[0]), str(own[1]), str(directory / COOKIE_COPY_NAME)),
         )
     except (FileNotFoundError, NotADirectoryError, ValueError, KeyError, TypeError, AttributeError):
         return None

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
+from quaestor_actors.files import bounded
 
 FOLDER = "usage"
 """In the cluster's log directory."""
@@ -33,21 +34,32 @@ def write_samples(logs: Path, at: float, samples: Mapping[str, Sample]) -> None:
     Raises:
         OSError: the file cannot be written.
     """
-    folder = logs / FOLDER
-    folder.mkdir(mode=0o700, exist_ok=True)
     # The encoder is called once for all members. A quote within a name has a backslash.
     lines = json.dumps([[member, *sample] for member, sample in samples.items()], separators=(",", ":"))[1:-1]
     text = lines.replace('],["', ']\n["')
-    write_atomically(folder / str(int(at % SPAN_S // STEP_S)), f"{at:.1f}\n{text}\n")
+    bounded.write(logs / FOLDER, _write, logs / FOLDER / str(int(at % SPAN_S // STEP_S)), f"{at:.1f}\n{text}\n")
+
+
+def _write(path: Path, text: str) -> None:
+    path.parent.mkdir(mode=0o700, exist_ok=True)
+    write_atomically(path, text)
 
 
 def read_samples(logs: Path, member: str, now: float) -> list[tuple[float, Sample]]:
-    """Return the samples of a member within the last hour with their times, the oldest first."""
+    """Return the samples of a member within the last hour with their times, the oldest first.
+
+    Raises:
+        UnresponsiveError: the directory does not answer.
+    """
     beginning = f"\n[{json.dumps(member)},".encode()
-    found = (_sample_in(path, beginning) for path in (logs / FOLDER).glob("[0-9]*"))
+    found = bounded.read(logs / FOLDER, _read_all, logs / FOLDER, beginning)
     # A clock that was set back leaves samples in the future.
     recent = [each for each in found if each is not None and now - SPAN_S <= each[0] <= now + 1]
     return sorted(recent, key=lambda each: each[0])
+
+
+def _read_all(directory: Path, beginning: bytes) -> list[tuple[float, Sample] | None]:
+    return [_sample_in(path, beginning) for path in directory.glob("[0-9]*")]
 
 
 def _sample_in(path: Path, beginning: bytes) -> tuple[float, Sample] | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +22,7 @@ from quaestor_actors.cli.asking.records import HOSTS_POLL_S, logs_in, records_in
 from quaestor_actors.cli.drawing.events import HostEvent
 from quaestor_actors.cli.options import Period
 from quaestor_actors.errors import NotRunningError
+from quaestor_actors.files import bounded
 
 KEPT = 200
 """Batches for clients that are slower than others. One that needs older ones reads them from the files."""
@@ -110,14 +111,18 @@ class EventFeed:
         self._batches.clear()
 
     async def _follow_here(self, source: EventsOfHosts) -> None:
-        files = ChangedFiles(self._changes, source.paths())
+        logs = await run_in_threadpool(logs_in, self._directory)
+
+        def read(changed: set[Path]) -> tuple[Sequence[HostEvent], Iterable[Path]]:
+            return source.added_here(changed), source.paths() if any(path.is_dir() for path in changed) else ()
+
+        files = ChangedFiles(self._changes, bounded.read(logs, source.paths))
         try:
             while True:
-                changed = await files.next()
-                self._add(source.added_here(changed), source)
-                if any(path.is_dir() for path in changed):
-                    for path in source.paths():
-                        files.add(path)
+                events, rings = bounded.write(logs, read, await files.next())
+                self._add(events, source)
+                for path in rings:
+                    files.add(path)
                 await asyncio.sleep(PAUSE_S)
         finally:
             files.close()

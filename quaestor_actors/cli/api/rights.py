@@ -22,6 +22,7 @@ from quaestor_actors.core.hosts.selector import spelled
 from quaestor_actors.core.operator.api_access import ApiToken, Permission, may_select, narrow_selectors
 from quaestor_actors.core.operator.limited_answers import FILTERED_SCHEMAS, AnswerFilter
 from quaestor_actors.errors import ConflictError, NotRunningError
+from quaestor_actors.files.bounded import UnresponsiveError
 
 
 def check_request(operation: Operation, token: ApiToken, named: Sequence[str], hosts: Sequence[str]) -> None:
@@ -127,5 +128,6 @@ def _collect_names(directory: Path) -> frozenset[str]:
                 [each.member.rpartition("/")[0] for each in places],
                 [each.name.removeprefix("actor/") for each in tree.actors if each.name.startswith("actor/")],
             )
-    names.update(agents_with_events(logs_in(directory)))
+    with suppress(UnresponsiveError):
+        names.update(agents_with_events(logs_in(directory)))
     return frozenset(names)

@@ -26,6 +26,7 @@ from quaestor_actors.core.location import join_address
 from quaestor_actors.core.operator.api_access import ApiToken, Permission, own_token, token_of, tokens_in
 from quaestor_actors.core.spec import ApiSpec
 from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.secret_file import REPLACED, load_secret
 from quaestor_actors.serving.ports import addresses_of, is_taken, taken
 from quaestor_actors.system.network import settings
@@ -116,6 +117,9 @@ class ApiServer:
             try:
                 self._tokens = tokens_in(load_secret(path, REPLACED))
             except (OSError, ValueError) as error:
+                if isinstance(error, UnresponsiveError):
+                    # The next request tries again.
+                    self._read_as = None
                 _log.error("no token in %s is valid: %s", path, error)
         return (self._own, *self._tokens)
 

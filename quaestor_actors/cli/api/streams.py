@@ -10,6 +10,7 @@ import zlib
 from base64 import b64decode, b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import aclosing
+from contextvars import copy_context
 from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
@@ -34,6 +35,7 @@ from quaestor_actors.cli.drawing.listing import document_of
 from quaestor_actors.cli.options import Period, period_of, typed_moment
 from quaestor_actors.cli.remarks import collected_remarks, remark
 from quaestor_actors.errors import QuaestorError
+from quaestor_actors.files import bounded
 
 KEEP_ALIVE_S = 15.0
 """A stream never rests longer than this, because proxies close silent connections."""
@@ -171,7 +173,7 @@ async def _output(
         records = records_in(asked.directory)
         with collected_remarks() as remarks:
             output = OutputOfHosts(
-                logs_in(asked.directory),
+                log_directory,
                 records,
                 selectors,
                 count=count,
@@ -182,6 +184,7 @@ async def _output(
             found = output.newest(has_times=True, is_followed=is_followed, longest_line=LONGEST_LINE)
             return output, found, remarks
 
+    log_directory = await run_in_threadpool(logs_in, asked.directory)
     output, found, remarks = await run_in_threadpool(newest)
     mask = OutputMask(asked.directory, longest_line=LONGEST_LINE, is_followed=is_followed)
     yield _remark_lines(remarks)
@@ -192,7 +195,7 @@ async def _output(
     yield Place(_text_of(output.positions()))
     files = ChangedFiles(_changes(), output.own.values())
     try:
-        async for text in _added_output(output, files, _elsewhere(asked.directory), mask):
+        async for text in _added_output(output, files, _elsewhere(asked.directory), mask, log_directory):
             yield text
             if text:
                 yield Place(_text_of(output.positions()))
@@ -201,7 +204,7 @@ async def _output(
 
 
 async def _added_output(
-    output: OutputOfHosts, files: ChangedFiles, others: OutputElsewhere, mask: OutputMask
+    output: OutputOfHosts, files: ChangedFiles, others: OutputElsewhere, mask: OutputMask, log_directory: Path
 ) -> AsyncIterator[str]:
     members = {path: member for member, path in output.own.items()}
     answer: asyncio.Task[Any] | None = None
@@ -214,7 +217,8 @@ async def _added_output(
             timeout_s = 0.0 if output.behind else POLL_S if again else KEEP_ALIVE_S
             changed = [members[path] for path in await files.next(timeout_s)]
             with collected_remarks() as remarks:
-                found = list(output.added_here(dict.fromkeys([*changed, *again])))
+                added = output.added_here(dict.fromkeys([*changed, *again]))
+                found: list[Lines] = bounded.write(log_directory, copy_context().run, list, added)
                 if answer is not None and answer.done():
                     found += output.taken(answer.result())
                     answer = None

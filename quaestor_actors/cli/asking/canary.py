@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 from quaestor_actors.actors.messages.operator import LoadsReply, LoadsRequest
@@ -10,6 +11,7 @@ from quaestor_actors.cli.asking.hosts import ask_hosts, hosts_of
 from quaestor_actors.cli.asking.records import logs_in, records_in
 from quaestor_actors.cli.drawing.canary import Side, sides
 from quaestor_actors.cli.drawing.status import ClusterStatus
+from quaestor_actors.files.bounded import UnresponsiveError
 
 
 def compare(directory: Path, shown: ClusterStatus) -> list[Side]:
@@ -28,8 +30,10 @@ def compare(directory: Path, shown: ClusterStatus) -> list[Side]:
     others = records_in(directory).ask_events({name: agents[name] for name in since}, since)
     events = {name: reply.events for name, reply in others.items()}
     if (begun := since.get(shown.own_host)) is not None:
-        own = ClusterEvents(logs_in(directory))
-        events[shown.own_host] = tuple(own.added(agents[shown.own_host], since=begun))
+        # `status` has a line for that.
+        with suppress(UnresponsiveError):
+            own = ClusterEvents(logs_in(directory))
+            events[shown.own_host] = tuple(own.added(agents[shown.own_host], since=begun))
     _, answers = ask_hosts(directory, LoadsRequest(request_id=""))
     loads = {name: reply.loads for name, reply in answers.items() if isinstance(reply, LoadsReply)}
     return sides(trees, events, loads)

@@ -7,23 +7,28 @@ launcher uses the time for other work.
 from __future__ import annotations
 
 import contextlib
-import multiprocessing
 import os
+import select
 import signal
 import sys
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from multiprocessing.connection import Connection
+from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
+from typing import NoReturn
 
+from quaestor_actors import system_calls
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.errors import ConfigError, OperationError
-from quaestor_actors.files import running_code
+from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
+from quaestor_actors.files import bounded, running_code
+from quaestor_actors.files.bounded import NO_ANSWER, UnresponsiveError
 from quaestor_actors.files.folder_names import current_folder
 
 CANCEL_S = 1.0
+PATIENCE_S = 4.0
+"""How long a reading waits for one path or name. It holds up no agent, and the path may have to be mounted first."""
 CRASHED = 1
 """Exit code of a child process after an unexpected error."""
 
@@ -56,11 +61,13 @@ class Reader:
             OperationError: the child process does not start.
         """
         self.began_at_ns = time.time_ns()
-        context = multiprocessing.get_context("fork")
         try:
-            self._answer, theirs = context.Pipe(duplex=False)
-            self._process = context.Process(target=_read_and_send, args=(theirs, read, directory), daemon=True)
-            self._process.start()
+            self._answer, theirs = Pipe(duplex=False)
+            sys.stdout.flush()
+            self._pid = os.fork()
+            if not self._pid:
+                _read_and_end(theirs, read, directory)
+            self._pidfd = system_calls.pidfd_open(self._pid)
         except OSError as error:
             raise OperationError(f"the configuration's reader does not start: {error.strerror or error}") from error
         theirs.close()
@@ -82,15 +89,13 @@ class Reader:
         try:
             answer = self._answer.recv()
         except EOFError as error:
-            self._process.join()
+            code = self._reap()
             # Other libraries may have been upgraded, too.
             remedy = "; quaestor was installed anew, so restart the cluster" if running_code.is_replaced() else ""
-            raise OperationError(
-                f"the configuration's reader exited with code {self._process.exitcode} and no answer{remedy}"
-            ) from error
+            raise OperationError(f"the configuration's reader exited with code {code} and no answer{remedy}") from error
         finally:
             self._answer.close()
-        self._process.join()
+        self._reap()
         if isinstance(answer, ConfigError):
             if answer.spec is None or not may_lack:
                 raise answer
@@ -104,22 +109,41 @@ class Reader:
     def cancel(self) -> None:
         """End the child process, and its process group if it leads one."""
         self._answer.close()
-        if self._process.pid is not None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(self._process.pid, signal.SIGKILL)
-        self._process.kill()
-        # A process that waits for a disk ends later; its parent goes on.
-        self._process.join(CANCEL_S)
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self._pid, signal.SIGKILL)
+        with contextlib.suppress(ProcessLookupError):
+            system_calls.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+        self._reap()
+
+    def _reap(self) -> int | None:
+        """Return the child's exit code; None: it is not known. A process that waits for a disk ends later."""
+        ended = select.poll()
+        ended.register(self._pidfd)
+        ended.poll(CANCEL_S * 1000)
+        os.close(self._pidfd)
+        try:
+            pid, status = os.waitpid(self._pid, os.WNOHANG)
+        except ChildProcessError:
+            # The launcher reaps all its children.
+            return None
+        return os.waitstatus_to_exitcode(status) if pid else None
 
 
-def _read_and_send(answer: Connection, read: Callable[[Path | None], Reading], directory: Path | None) -> None:
-    # Ctrl+C reaches the parent, too, which reports it.
-    signal.signal(signal.SIGINT, signal.SIG_DFL)
+def _read_and_end(answer: Connection, read: Callable[[Path | None], Reading], directory: Path | None) -> NoReturn:
+    code = CRASHED
     try:
+        # Ctrl+C reaches the parent, too, which reports it.
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        bounded.set_patience(PATIENCE_S)
         _send_outcome(answer, read, directory)
-    except Exception:  # noqa: BLE001 - multiprocessing would print it without the exception hook
+        code = 0
+    except Exception:  # noqa: BLE001 - nothing above this function may run in the child
         sys.excepthook(*sys.exc_info())
-        sys.exit(CRASHED)
+    finally:
+        if bounded.has_late_calls():
+            # Such a thread may keep this process for good, and with it the locks and pipes of its parent.
+            os.closerange(0, os.sysconf("SC_OPEN_MAX"))
+        os._exit(code)
 
 
 def _send_outcome(answer: Connection, read: Callable[[Path | None], Reading], directory: Path | None) -> None:
@@ -127,6 +151,11 @@ def _send_outcome(answer: Connection, read: Callable[[Path | None], Reading], di
         outcome: Reading | ConfigError = read(directory)
     except ConfigError as error:
         outcome = error
+    except UnresponsiveError as error:
+        message = f"{NO_ANSWER}; bring its file system back"
+        outcome = ConfigError(
+            (ConfigFault(file=error.filename, line=0, column=0, path="", message=message, may_pass=True),)
+        )
     # The parent may have ended meanwhile.
     with contextlib.suppress(BrokenPipeError):
         answer.send(outcome)
@@ -217,7 +246,9 @@ def read_cluster(
 
     found = _folder(directory, CLUSTER_FILE, former)
     environ = os.environ if environ is None else environ
-    loaded = load_cluster(found, environ=environ, host=host, is_tolerant=is_tolerant, former=former)
+    loaded = load_cluster(
+        found, environ=environ, host=host, is_tolerant=is_tolerant, former=former, find_in_force=_find_in_force
+    )
     return Reading(
         spec=loaded.spec,
         files=files_to_watch(loaded.files, CLUSTER_FILE, LOAD_BALANCER_FILE),
@@ -225,6 +256,15 @@ def read_cluster(
         remarks=loaded.warnings,
         configuration=loaded.configuration,
     )
+
+
+def _find_in_force(cluster: str) -> Configuration | None:
+    """Return the configuration with which a cluster runs or last ran, with the secrets that are still kept."""
+    from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
+
+    directory = runtime_directory.base_directory(os.environ) / cluster
+    entry = history.History(runtime_directory.logs_of(os.environ, directory) / history.NAME).read().in_force
+    return None if entry is None else kept_secrets.restored(entry.configuration, directory)
 
 
 def _folder(directory: Path | None, file_name: str, former: Configuration | None) -> Path:

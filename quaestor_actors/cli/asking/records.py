@@ -9,6 +9,7 @@ import contextlib
 import os
 from pathlib import Path
 
+from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.launchers import BALANCER_ALONE
 from quaestor_actors.cli.asking.host_records import HostRecords
@@ -36,6 +37,7 @@ def log_directory_of(name: str | None) -> Path:
         return logs_in(find_own_cluster(os.environ, name))
     if name is not None:
         directory = runtime_directory.log_directory(os.environ, name)
+        remote_disks.require_answer(directory)
         if not directory.is_dir():
             raise NotRunningError(f"no cluster {name!r} has left logs here (looked in {directory.parent})")
         if not os.access(directory, os.R_OK | os.X_OK):
@@ -49,8 +51,14 @@ def log_directory_of(name: str | None) -> Path:
 
 
 def logs_in(directory: Path) -> Path:
-    """Return the log directory of the running cluster with this runtime directory."""
-    return runtime_directory.logs_of(os.environ, directory)
+    """Return the log directory of the running cluster with this runtime directory.
+
+    Raises:
+        UnresponsiveError: it does not answer.
+    """
+    logs = runtime_directory.logs_of(os.environ, directory)
+    remote_disks.require_answer(logs)
+    return logs
 
 
 def choice_among(directory: Path) -> str:
@@ -70,6 +78,7 @@ def _latest_first(base: Path) -> list[str]:
     Raises:
         OperationError: only another user can read the logs.
     """
+    remote_disks.require_answer(base)
     try:
         folders = [each for each in base.iterdir() if each.is_dir()]
     except (FileNotFoundError, NotADirectoryError):

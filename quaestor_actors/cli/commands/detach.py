@@ -2,24 +2,31 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import os
 import select
 import shutil
 import sys
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from typing import TextIO
 
 import click
 
 from quaestor_actors import system_calls
+from quaestor_actors.adapters.machine import remote_disks
+from quaestor_actors.adapters.output.output_file import move_output, open_in_memory
+from quaestor_actors.adapters.output.own_output import without_blocking
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock
 from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.core.operator import readiness
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import OperationError
-from quaestor_actors.system.guardian.console import Console, News
+from quaestor_actors.files import mounts
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.system.network.running_clusters import command_for
 
 LOG_NAME = "launcher.log"
@@ -44,20 +51,33 @@ def run_in_background(spec: ClusterSpec, launch: Callable[[Ready], int]) -> int:
     base = runtime_directory.make_private(runtime_directory.base_directory(os.environ))
     LauncherLock(runtime_directory.make_private(base / spec.name), spec.name).release()
     path = log_of(spec.name)
-    runtime_directory.make_private(path.parent)
-    log = _opened(path)
-    begins_at = os.lseek(log, 0, os.SEEK_END)
+    try:
+        remote_disks.require_answer(path.parent)
+    except UnresponsiveError as error:
+        click.echo(f"quaestor: {error}; the output of the cluster waits in memory", err=True)
+        log, begins_at = open_in_memory(path), None
+    else:
+        runtime_directory.make_private(path.parent)
+        log = _opened(path)
+        begins_at = os.lseek(log, 0, os.SEEK_END)
+        if mounts.is_remote(path.parent):
+            # See `open_own_output`.
+            os.close(log)
+            log = open_in_memory(path)
     news, report = os.pipe2(os.O_CLOEXEC)
     sys.stdout.flush()
     sys.stderr.flush()
     pid = os.fork()
     if pid:
         os.close(report)
-        return _await_start(spec, pid, news=news, log=path, begins_at=begins_at)
+        return _await_start(spec, pid, news=news, log=path, read_log=partial(_read_log, path, begins_at, log))
     os.setsid()
     nothing = os.open(os.devnull, os.O_RDONLY)
     os.dup2(nothing, 0)
     _write_to(log)
+    if _is_in_memory(2):
+        # The last error comes after the launcher's last line.
+        atexit.register(open_log_stream(path).write, "")
     return launch(lambda status: _report(report, status))
 
 
@@ -66,23 +86,29 @@ def log_of(cluster: str) -> Path:
     return runtime_directory.log_directory(os.environ, cluster) / LOG_NAME
 
 
-def with_log_rotation(console: Console, path: Path) -> Console:
-    """Return a console that also maintains the log: the given console writes there, as its standard error is the log.
+def open_log_stream(path: Path) -> TextIO:
+    """Return the standard error of a launcher in the background, as a stream that also maintains its log.
 
     It rotates a log that is too long, and creates a new one if the log was removed or renamed.
     """
+    return without_blocking(sys.stderr, keep_file=partial(_keep_log, path))
 
-    def say(news: News) -> None:
-        # A full disk or a missing folder must not end the launcher; the next line tries again.
-        with contextlib.suppress(OSError, OperationError):
-            if not _is_written_to(path):
-                runtime_directory.make_private(path.parent)
-                _write_to(_opened(path))
-            if path.stat().st_size > LONGEST_LOG:
-                _rotate(path)
-        console(news)
 
-    return say
+def _keep_log(path: Path) -> None:
+    # A full disk or a missing folder must not end the launcher; the next line tries again.
+    with contextlib.suppress(OSError, OperationError):
+        if _is_in_memory(2):
+            runtime_directory.make_private(path.parent)
+            move_output(2, path)
+        elif not _is_written_to(path):
+            runtime_directory.make_private(path.parent)
+            _write_to(_opened(path))
+        if path.stat().st_size > LONGEST_LOG:
+            _rotate(path)
+
+
+def _is_in_memory(descriptor: int) -> bool:
+    return str(Path(f"/proc/self/fd/{descriptor}").readlink()).startswith("/memfd:")
 
 
 def _is_written_to(path: Path) -> bool:
@@ -113,7 +139,9 @@ def _opened(path: Path) -> int:
     try:
         if path.exists() and path.stat().st_size > LONGEST_LOG:
             path.replace(path.with_name(f"{LOG_NAME}.1"))
-        return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+        return os.open(
+            path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600
+        )
     except OSError as error:
         raise OperationError(f"cannot write the log {path}: {error.strerror}") from error
 
@@ -126,7 +154,19 @@ def _report(pipe: int, status: str) -> None:
         return
 
 
-def _await_start(spec: ClusterSpec, pid: int, *, news: int, log: Path, begins_at: int) -> int:
+def _read_log(path: Path, begins_at: int | None, descriptor: int) -> str:
+    """Return what a launcher has written; `begins_at` is None if the file does not answer."""
+    written = b""
+    if begins_at is not None:
+        with path.open("rb") as file:
+            file.seek(begins_at)
+            written = file.read()
+    if _is_in_memory(descriptor):
+        written += os.pread(descriptor, LONGEST_LOG, 0)
+    return written.decode(errors="replace")
+
+
+def _await_start(spec: ClusterSpec, pid: int, *, news: int, log: Path, read_log: Callable[[], str]) -> int:
     ended = system_calls.pidfd_open(pid)
     patience_s = readiness.ready_within_s(spec) + MARGIN_S
     try:
@@ -148,8 +188,6 @@ def _await_start(spec: ClusterSpec, pid: int, *, news: int, log: Path, begins_at
             f"{spec.name} (pid {pid}) did not start within {patience_s:g} s, and keeps trying; its log is {log}"
         )
     _, status_of_process = os.waitpid(pid, 0)
-    with log.open(encoding="utf-8", errors="replace") as file:
-        file.seek(begins_at)
-        click.echo(file.read().rstrip("\n"), err=True)
+    click.echo(read_log().rstrip("\n"), err=True)
     code = os.waitstatus_to_exitcode(status_of_process)
     return code if code > 0 else ExitCode.FAILED

@@ -15,13 +15,14 @@ from pathlib import Path
 import click
 
 from quaestor_actors.adapters.machine.kernel import require_system_calls
+from quaestor_actors.adapters.output.own_output import without_blocking
 from quaestor_actors.cli.asking.configuration import Reader, Reading, read_cluster, read_load_balancer
 from quaestor_actors.cli.exit_codes import exit_code
 from quaestor_actors.cli.options import config_option, host_option
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import QuaestorError
-from quaestor_actors.files import running_code
+from quaestor_actors.files import bounded, running_code
 from quaestor_actors.files.folder_names import current_folder, remember_current_folder, stable_name
 from quaestor_actors.system.guardian.console import (
     LOG_FORMAT_VARIABLE,
@@ -54,18 +55,20 @@ detach_option = click.option(
 
 
 def _launch(read: Callable[..., Reading], directory: Path | None, log_format: LogFormat, *, detach: bool) -> int:
-    console = console_of(log_format, sys.stderr)
+    console = console_of(log_format, without_blocking(sys.stderr))
     if log_format is LogFormat.CONSOLE:
-        return _run(read, directory, console, detach=detach)
+        return _run(read, directory, console, log_format, detach=detach)
     take_over_stderr(sys.stderr)
     try:
-        return _run(read, directory, console, detach=detach)
+        return _run(read, directory, console, log_format, detach=detach)
     except QuaestorError as error:
         console(News(text=str(error), level=logging.ERROR))
         return exit_code(error)
 
 
-def _run(read: Callable[..., Reading], directory: Path | None, console: Console, *, detach: bool) -> int:
+def _run(
+    read: Callable[..., Reading], directory: Path | None, console: Console, log_format: LogFormat, *, detach: bool
+) -> int:
     require_system_calls()
     # The garbage collector would look at hundreds of new modules again and again, in this process and in the reader.
     gc.disable()
@@ -91,7 +94,7 @@ def _run(read: Callable[..., Reading], directory: Path | None, console: Console,
         os.setpgid(0, 0)
         # If the folder has gone, a configuration that needs no files there is still valid.
         with contextlib.suppress(OSError):
-            os.chdir(here)
+            bounded.write(here, os.chdir, here)
             os.environ["PWD"] = str(here)
         if former is None:
             return read(directory)
@@ -110,10 +113,11 @@ def _run(read: Callable[..., Reading], directory: Path | None, console: Console,
     spec = replace(reading.spec, origin=reading.configuration)
     if not detach:
         return run_cluster(spec, console=console, source=source)
-    from quaestor_actors.cli.commands.detach import log_of, run_in_background, with_log_rotation
+    from quaestor_actors.cli.commands.detach import log_of, open_log_stream, run_in_background
 
-    log = with_log_rotation(console, log_of(spec.name))
-    return run_in_background(spec, lambda ready: run_cluster(spec, console=log, source=source, ready=ready))
+    # The readers' remarks go to the log, too.
+    console = console_of(log_format, open_log_stream(log_of(spec.name)))
+    return run_in_background(spec, lambda ready: run_cluster(spec, console=console, source=source, ready=ready))
 
 
 def _sample(reading: Reading, directory: Path | None) -> str:

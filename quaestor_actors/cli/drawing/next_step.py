@@ -24,7 +24,7 @@ def why(one: MemberView, agent: AgentView | None) -> str:
     return one.reason
 
 
-def what_next(
+def what_next(  # noqa: PLR0911 - a table
     one: MemberView, agent: AgentView, now: float, *, host: str = "", when: Callable[[float], str] | None = None
 ) -> str:
     """Return what happens next to a member if the operator does nothing, and when.
@@ -41,6 +41,8 @@ def what_next(
     match one.state:
         case "stopped" | "serving" if one.job is not None:
             return _next_run(one.member, one.job, host, when)
+        case "unknown":
+            return "known again when its supervisor answers; one that hangs is replaced"
         case "pending":
             return _pending(one, agent)
         case "starting":

@@ -10,11 +10,18 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from quaestor_actors.actors.messages.observer import LeaderView, Measurement, Surroundings
-from quaestor_actors.actors.messages.view import AgentView, HostView, LoadView, MemberView, TreeView, loads_of_members
+from quaestor_actors.actors.messages.view import (
+    UNKNOWN,
+    AgentView,
+    HostView,
+    LoadView,
+    MemberView,
+    TreeView,
+    loads_of_members,
+)
 from quaestor_actors.cli.drawing.changes import change_document, first_settling, trial_counts
 from quaestor_actors.cli.drawing.next_step import what_next
 from quaestor_actors.cli.drawing.status import (
-    UNKNOWN,
     HostMember,
     agent_lines,
     counted_state,

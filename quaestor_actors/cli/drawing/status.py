@@ -1,6 +1,7 @@
 """The status of a cluster as a list, on one host or on several: pure functions.
 
 A host that does not answer is shown with its last answer: how old that is, and the states of its members as unknown.
+A host itself reports the members of a silent supervisor in that way.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from functools import partial
 from typing import Any
 
 from quaestor_actors.actors.messages.view import (
+    UNKNOWN,
     ActorView,
     AgentView,
     ConfigurationView,
@@ -45,9 +47,6 @@ IN_MEMORY = "memory"
 MARK = "!"
 
 _OF_MEMBER = tuple(each.name for each in fields(MemberView))
-
-UNKNOWN = "unknown"
-"""The state of a member whose host does not answer."""
 
 APPLY = "run `quaestor apply --hosts all --carry` on the host with the right one"
 
@@ -537,7 +536,7 @@ def _document_of_hosts(status: ClusterStatus) -> dict[str, Any]:
         {
             **member_document(one.member, status.now),
             "cluster_host": one.host.name,
-            "is_current": one.host.is_current,
+            "is_current": one.state != UNKNOWN,
         }
         for one in members_of_hosts(status.hosts)
     ]

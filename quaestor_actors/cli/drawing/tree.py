@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
-from quaestor_actors.actors.messages.view import ActorView, HostView, MemberView, TreeView
+from quaestor_actors.actors.messages.view import UNKNOWN, ActorView, HostView, MemberView, TreeView
 from quaestor_actors.cli.drawing.listing import (
     Column,
     Piece,
@@ -16,7 +16,7 @@ from quaestor_actors.cli.drawing.listing import (
     since_column,
     state_column,
 )
-from quaestor_actors.cli.drawing.status import UNKNOWN, ClusterStatus, cluster_document, members_in_order
+from quaestor_actors.cli.drawing.status import ClusterStatus, cluster_document, members_in_order
 from quaestor_actors.cli.drawing.text import NOTHING, age, number, words
 
 

@@ -10,7 +10,7 @@ import textwrap
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from quaestor_actors.actors.messages.view import AgentView, MemberView
+from quaestor_actors.actors.messages.view import UNKNOWN, AgentView, MemberView
 from quaestor_actors.cli.advice import quaestor
 from quaestor_actors.cli.drawing.folding import cause
 from quaestor_actors.cli.drawing.text import clock_time, printable
@@ -77,7 +77,9 @@ def troubles_of(members: Iterable[MemberView], agents: Iterable[AgentView], *, h
         if agent not in by_name or (state := _trouble(one, by_name[agent])) is None:
             continue
         what, why = state
-        kind = _JOB if one.job is not None else one.state if one.state in _UP | _GIVEN_UP else ""
+        kind = (
+            _JOB if one.job is not None and one.state != UNKNOWN else one.state if one.state in _UP | _GIVEN_UP else ""
+        )
         found.setdefault((agent, _NUMBERS.sub("", why), kind), []).append((on_host(one.member, host), what, why))
     troubles = [
         Trouble(
@@ -148,10 +150,12 @@ def lacking(one: MemberView, agent: AgentView) -> str:
     return agent.reason if is_so else ""
 
 
-def _trouble(one: MemberView, agent: AgentView) -> tuple[str, str] | None:
+def _trouble(one: MemberView, agent: AgentView) -> tuple[str, str] | None:  # noqa: PLR0911 - a table
     """Return what a member does instead of serving, and why; None: it is well, or ended on purpose."""
     why = cause(one.last_failure or one.reason)
     match one.state:
+        case "unknown":
+            return f"is unknown since {clock_time(one.since)}", cause(one.reason)
         case _ if one.job is not None and one.failed_at is not None:
             return f"failed at {clock_time(one.failed_at)}", one.last_failure
         case "pending" if lack := lacking(one, agent):

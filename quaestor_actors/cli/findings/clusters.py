@@ -9,19 +9,20 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
-from quaestor_actors.actors.messages.view import TreeView
-from quaestor_actors.adapters.machine.disk_faults import faults_of
+from quaestor_actors.actors.messages.view import UNKNOWN, TreeView
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
 from quaestor_actors.adapters.members.processes import is_stopped
 from quaestor_actors.adapters.output.member_output import log_path
 from quaestor_actors.adapters.output.output_file import is_removed
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.state_file import StateFile
+from quaestor_actors.cli.asking.disks import find_disk_errors
 from quaestor_actors.cli.asking.hosts import ask_root
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.hosts.selector import named
 from quaestor_actors.core.operator.diagnosis import Finding, Severity, ending_command
 from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.secret_file import UNCHECKED, load_secret
 from quaestor_actors.system.guardian.leftover_members import unconfigured_members
 from quaestor_actors.system.network.host_endpoint import COOKIE_NAME
@@ -83,7 +84,8 @@ def of_clusters(base: Path) -> Iterator[Finding]:
 def _of_files(directory: Path) -> Iterator[Finding]:
     """Yield problems with the disks and output files of a cluster."""
     logs = runtime_directory.logs_of(os.environ, directory)
-    for fault in faults_of((directory, logs)):
+    errors = find_disk_errors(directory)
+    for fault in errors:
         yield Finding(
             check="disk",
             severity=Severity.ERROR,
@@ -91,6 +93,8 @@ def _of_files(directory: Path) -> Iterator[Finding]:
             where=directory.name,
             remedy="free some space, or mount the disk again; the cluster recovers by itself",
         )
+    if str(UnresponsiveError(logs)) in errors:
+        return
     for file in sorted((directory / "agents").glob("*.json")):
         for member in StateFile(file).load().members.values():
             output = log_path(logs, member.member_id)
@@ -195,6 +199,14 @@ def _unkept(directory: Path, tree: TreeView) -> Iterator[Finding]:
 
 
 def _failing(directory: Path, tree: TreeView) -> Iterator[Finding]:
+    if unknown := [member.member for member in tree.members if member.state == UNKNOWN]:
+        yield Finding(
+            check="members",
+            severity=Severity.ERROR,
+            what=f"the state of {named(unknown)} of {directory.name} is unknown: the supervisor does not answer",
+            where=directory.name,
+            remedy=f"{shlex.join(('quaestor', 'events', '--cluster', directory.name))} shows whether it is replaced",
+        )
     failing = [member.member for member in tree.members if member.state in _FAILING]
     if failing:
         yield Finding(

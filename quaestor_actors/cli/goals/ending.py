@@ -88,6 +88,9 @@ class EndOfCluster:
         """
         is_ending, asking = False, _Asking()
         while not processes.wait(launcher, timeout_s=POLL_S if is_ending or asking.silent_since else 0):
+            if not is_alive(self.directory):
+                # Its process may stay for as long as one of its threads waits for a file system.
+                return
             if processes.is_stopped(launcher.process.pid):
                 _signal(launcher, signal.SIGCONT)
             try:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import TYPE_CHECKING, assert_never
 
+from quaestor_actors.actors.messages.view import UNKNOWN
 from quaestor_actors.cli.drawing.next_step import what_next
 from quaestor_actors.cli.drawing.status import counted_state, members_in_order
 from quaestor_actors.cli.drawing.text import printable, words
@@ -218,6 +219,8 @@ def _check_tree(tree: TreeView, goals: Iterable[Goal]) -> list[GoalState]:
 def _state_of(goal: Goal, member: MemberView | None, agent: AgentView | None) -> GoalState:
     if member is None:
         return _state_without_member(goal, agent)
+    if member.state == UNKNOWN:
+        return GoalState(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN, reason=member.reason)
     if member.job is not None and goal.outcome is not WantedState.GONE:
         return _state_of_job(goal, member, member.job)
     progress = _progress(goal, member, agent)
@@ -258,7 +261,7 @@ def _state_without_member(goal: Goal, agent: AgentView | None) -> GoalState:
 def _progress(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalProgress:
     """Return whether a goal has been reached. A job that has done its work counts as serving."""
     has_new_process = member.incarnation > goal.incarnation
-    has_changed = has_new_process or member.state != goal.state
+    has_changed = has_new_process or goal.state not in {member.state, UNKNOWN}
     match goal.outcome:
         case WantedState.GONE:
             return GoalProgress.OPEN
@@ -323,7 +326,7 @@ def _blockers_in_tree(tree: TreeView, still_open: Sequence[str], now: float, hos
         for member in members
         if _agent_of(member.member) in concerned
         and member.member not in still_open
-        and member.state not in UP | AT_REST
+        and member.state not in {*UP, *AT_REST, UNKNOWN}
     ]
     ordered = sorted([*there, *others], key=lambda one: (one.state == "serving", one.member not in still_open))
     known = {member.member for member in members}

@@ -21,11 +21,13 @@ from quaestor_actors.cli.asking.records import logs_in
 from quaestor_actors.cli.drawing.explain import Explained, ExplainedActor, actor_listing, actor_of, explain_listing
 from quaestor_actors.cli.drawing.listing import ShownList
 from quaestor_actors.cli.drawing.status import members_in_order
+from quaestor_actors.cli.remarks import remark
 from quaestor_actors.core.event import Event
 from quaestor_actors.core.hosts.near_names import instead_of, nearest
 from quaestor_actors.core.hosts.selector import spelled, split
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError, QuaestorError
+from quaestor_actors.files.bounded import UnresponsiveError
 
 if TYPE_CHECKING:
     from quaestor_actors.cli.drawing.explain_group import ExplainedGroup
@@ -261,7 +263,11 @@ def _explained(tree: TreeView, who: str) -> Explained | ExplainedActor:
 
 def _with_own_records(directory: Path, known: Explained | ExplainedActor, who: str) -> Explained | ExplainedActor:
     """Add what the files and the processes of this machine show."""
-    logs = logs_in(directory)
+    try:
+        logs = logs_in(directory)
+    except UnresponsiveError as error:
+        remark(f"events and output are missing: {error}")
+        return known
     found = ClusterEvents(logs).added([who], count=EVENTS)
     if isinstance(known, ExplainedActor):
         return replace(known, events=tuple(reversed(found)))

@@ -5,7 +5,6 @@ An expired certificate is only a warning: clocks differ, and the peer's clock de
 
 from __future__ import annotations
 
-import os
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar, assert_never
@@ -15,7 +14,7 @@ from quaestor_actors.config.checks.windows import is_in_certificate_store, name_
 from quaestor_actors.config.keys.models import Keys
 from quaestor_actors.config.yaml.report import one_line
 from quaestor_actors.core.location import ClientTls
-from quaestor_actors.files.paths import absolute
+from quaestor_actors.files.paths import absolute, seems_to_exist
 from quaestor_actors.files.pem import USABLE_KINDS, PemFault, UnusablePemError, authorities_of, identity_of, may_sign
 from quaestor_actors.files.secret_file import PRIVATE_KEY, UNCHECKED
 
@@ -138,7 +137,7 @@ def check_client_tls(agent: AgentSection, *, authorities: str | None, folder: Pa
 def _is_in_store(section: Section[Any], key: str, folder: Path, report: Report) -> bool:
     """Report a certificate in the store of Windows; tell whether it is one."""
     name = section.entries[key].node.value if key in section.entries else ""
-    if not is_in_certificate_store(name) or os.path.lexists(folder / name):
+    if not is_in_certificate_store(name) or seems_to_exist(folder / name):
         return False
     report.fault(section.place_of(key), "names a certificate in the store of Windows; write the path of a PEM file")
     return True
@@ -147,7 +146,7 @@ def _is_in_store(section: Section[Any], key: str, folder: Path, report: Report) 
 def _absolute(folder: Path, name: str) -> str:
     """Return the absolute path of a file, whose name may have the form of Windows."""
     paths = [absolute(folder / path) for path in (name, name_on_linux(name))]
-    return next((path for path in paths if os.path.lexists(path)), paths[0])
+    return next((path for path in paths if seems_to_exist(path)), paths[0])
 
 
 def _content(file: str, *, place: Place, report: Report, is_secret: bool = False) -> bytes | None:

@@ -6,6 +6,7 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 from quaestor_actors.config.yaml.report import one_line
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.secret_file import IrregularFileError, RefusedFileError, describe_failure, read_secret_file
 
 if TYPE_CHECKING:
@@ -45,7 +46,8 @@ def read_private_file(
         is_unreachable = not is_refused or isinstance(error, IrregularFileError)
         missing = "; ".join(filter(None, (f"there is no file {path}", to_make)))
         message = missing if is_missing else describe_failure(path, error)
-        if (need is Need.MAY_BE_MISSING and is_missing) or (need is Need.MAY_BE_UNREACHABLE and is_unreachable):
+        may_come = is_missing or isinstance(error, UnresponsiveError)
+        if (need is Need.MAY_BE_MISSING and may_come) or (need is Need.MAY_BE_UNREACHABLE and is_unreachable):
             report.lack(place, message)
         else:
             report.fault(place, message, may_pass=not is_refused)

@@ -7,7 +7,6 @@ import pwd
 import re
 import resource
 import shlex
-import shutil
 from dataclasses import dataclass
 from difflib import get_close_matches
 from pathlib import Path
@@ -17,9 +16,11 @@ from quaestor_actors.config.checks.windows import name_on_linux, paths_in
 from quaestor_actors.config.yaml.values import shown
 from quaestor_actors.core.member.limits import Controller
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, UNLIMITED
+from quaestor_actors.files import bounded
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.etcd_program import find_etcd
 from quaestor_actors.files.folder_names import current_folder, followed
-from quaestor_actors.files.paths import absolute, is_file, is_folder
+from quaestor_actors.files.paths import absolute, is_file, is_folder, require_answer
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -109,9 +110,7 @@ def _program_on_linux(
 
 def _missing_program(candidates: list[str], name: str, search_path: str) -> Program | None:
     """Return a program that is missing so far, with the paths at which it may appear; None: there are no such paths."""
-    searched = [] if os.sep in name else [folder for folder in search_path.split(os.pathsep) if folder]
-    found = [absolute(Path(folder, name)) for folder in searched]
-    places = tuple(dict.fromkeys((*candidates, *found)))
+    places = tuple(dict.fromkeys((*candidates, *_places_in(search_path, name))))
     return Program(path=places[0], places=places) if places else None
 
 
@@ -138,21 +137,38 @@ def find_executable(name: str, *, folders: Iterable[Path], links: Mapping[str, s
         ExecutableNotUsableError: there is no such file, or it is not executable and does not end in `.py`.
     """
     candidates = _candidates(name, folders)
-    unusable = ""
-    for candidate in candidates:
-        real = followed(candidate, links)
-        is_there = is_file(real)
-        if is_there and (os.access(real, os.X_OK) or candidate.endswith(".py")):
-            return candidate
-        unusable = unusable or (candidate if is_there else "")
     bare = os.sep not in name
-    if bare and (found := shutil.which(name, path=search_path)):
-        return absolute(found)
+    unusable = unanswered = ""
+    for candidate in (*candidates, *_places_in(search_path, name)):
+        real = followed(candidate, links) if candidate in candidates else candidate
+        try:
+            is_there, is_executable = bounded.read(real, _check_program, real)
+        except UnresponsiveError as error:
+            # One such directory in PATH must not hide the programs in the others.
+            unanswered = unanswered or str(error)
+            continue
+        if is_executable or (is_there and candidate in candidates and candidate.endswith(".py")):
+            return candidate
+        unusable = unusable or (candidate if is_there and candidate in candidates else "")
+    if unanswered:
+        raise ExecutableNotUsableError(unanswered)
     if unusable:
         raise ExecutableNotUsableError(f"{unusable} is not executable; run: chmod +x {shlex.quote(unusable)}")
     places = ", ".join(candidates)
     searched = f"{places} and in PATH ({search_path})" if bare else places
     raise ExecutableNotFoundError(f"no such program; looked for {searched}")
+
+
+def _check_program(path: str) -> tuple[bool, bool]:
+    """Return whether there is a file, and whether it is executable."""
+    is_there = is_file(path)
+    return is_there, is_there and os.access(path, os.X_OK)
+
+
+def _places_in(search_path: str, name: str) -> list[str]:
+    """Return the paths that a bare name may have in a search path; none for another name."""
+    directories = [] if os.sep in name or not search_path else search_path.split(os.pathsep)
+    return [absolute(Path(directory, name)) for directory in directories]
 
 
 def _candidates(name: str, folders: Iterable[Path]) -> list[str]:
@@ -187,6 +203,11 @@ def check_working_directory(
     place = section.place_of("workingDirectory")
     path = absolute(folder / section.keys.working_directory)
     real = followed(path, links)
+    try:
+        require_answer(real)
+    except UnresponsiveError as error:
+        report.lack(place, str(error))
+        return path
     if not os.path.lexists(real):
         report.lack(place, f"there is no directory {path}; create it or name another")
     elif not is_folder(real):
@@ -202,7 +223,11 @@ def check_user(agent: AgentSection, report: Report) -> None:
     if section.keys.user is None:
         return
     place = section.place_of("user")
-    found = _uid_of(section.keys.user)
+    try:
+        found = bounded.read(f"the name service for the user '{section.keys.user}'", _uid_of, section.keys.user)
+    except UnresponsiveError as error:
+        report.lack(place, str(error))
+        return
     if found is None:
         message = f"there is no user '{shown(section.keys.user)}' on this machine; name one that `getent passwd` lists"
         report.lack(place, message)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import stat
 from typing import TYPE_CHECKING, Final
 
 import yaml
@@ -11,6 +12,8 @@ from quaestor_actors.config.yaml.loader import MAX_DEPTH, MAX_NODES, PLAIN_TAG, 
 from quaestor_actors.config.yaml.report import Place, Report
 from quaestor_actors.config.yaml.syntax_errors import cause_of, place_of_mark
 from quaestor_actors.config.yaml.text import STAND_IN, Text, decoded
+from quaestor_actors.files import bounded
+from quaestor_actors.files.bounded import UnresponsiveError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -43,24 +46,36 @@ def document_of(raw: bytes, report: Report, *, may_be_empty: bool = False) -> ya
 
 
 def read_bytes(file: Path, report: Report) -> bytes | None:
-    """Return the content of a file; None: the report has a fault."""
+    """Return the content of a file; None: the report has a fault.
+
+    Raises:
+        UnresponsiveError: the file does not answer.
+    """
     try:
-        if not file.exists():
-            report.fault(Place(), "there is no such file")
-            return None
-        # Opening a pipe or a device can block for ever.
-        if not file.is_file():
-            report.fault(Place(), "not a regular file")
-            return None
-        with file.open("rb") as stream:
-            raw = stream.read(MAX_BYTES + 1)
+        raw = bounded.read(file.absolute(), _read_if_regular, file)
+    except UnresponsiveError:
+        raise
+    except (FileNotFoundError, NotADirectoryError):
+        report.fault(Place(), "there is no such file")
+        return None
     except OSError as error:
         report.fault(Place(), f"cannot be read: {error.strerror}")
+        return None
+    if raw is None:
+        report.fault(Place(), "not a regular file")
         return None
     if len(raw) > MAX_BYTES:
         report.fault(Place(), f"larger than {MAX_BYTES >> 20} MiB, which is too large for a configuration")
         return None
     return raw
+
+
+def _read_if_regular(file: Path) -> bytes | None:
+    # Opening a pipe or a device can block for ever.
+    if not stat.S_ISREG(file.stat().st_mode):
+        return None
+    with file.open("rb") as stream:
+        return stream.read(MAX_BYTES + 1)
 
 
 def _compose(content: Text, report: Report, *, may_be_empty: bool) -> yaml.Node | None:

@@ -39,6 +39,18 @@ _OF_HEALTH_CHECKS = (
 
 _REMEDIES = (
     (
+        r"^its supervisor does not answer",
+        "wait: a supervisor that hangs is replaced, and its members keep running; system.log has the reason",
+    ),
+    (
+        r"the name service for .* does not answer",
+        "repair the name service; {agent} then starts by itself",
+    ),
+    (
+        r"(^|: )/.* does not answer",
+        "bring the file system of that path back, or unmount it with `umount -l`; {agent} then recovers by itself",
+    ),
+    (
         r"took longer than maxRunSeconds",
         "find out why {agent} hangs, or raise its `maxRunSeconds`",
     ),

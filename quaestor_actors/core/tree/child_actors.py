@@ -132,6 +132,11 @@ class Child:
     """Its recent restarts, if it has an intensity of its own."""
     owes_answer: bool = False
     """It was asked whether it works."""
+    asked_at: float = 0.0
+    answered_at: float = 0.0
+    """When it last reported Ready, or answered."""
+    is_killed: bool = False
+    """It has missed a deadline, and was killed."""
 
     @property
     def has_lost_process(self) -> bool:
@@ -194,6 +199,13 @@ class ChildAnswered:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AnswerWanted:
+    """Ask an actor now whether it works, before the regular time."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ChildEnded:
     """An actor has ended, with its process if it had one of its own. The event may come more than once."""
 
@@ -244,6 +256,7 @@ Event = (
     | ChildCrashed
     | ChildStopped
     | ChildAnswered
+    | AnswerWanted
     | ChildEnded
     | StopChildren
     | ChildrenReconfigured
@@ -286,6 +299,14 @@ class KillChild:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class AbandonChild:
+    """Take a killed actor for ended. It never runs again, but the kernel keeps it while it waits for a file system."""
+
+    name: str
+    incarnation: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class GiveUp:
     """End the supervisor, which cannot keep its actors running. Its own supervisor or guardian decides."""
 
@@ -297,7 +318,7 @@ class ReportAllStopped:
     """Report that every actor has stopped."""
 
 
-Effect = CreateChild | StopChild | AskChild | KillChild | GiveUp | ReportAllStopped
+Effect = CreateChild | StopChild | AskChild | KillChild | AbandonChild | GiveUp | ReportAllStopped
 Step = tuple[SupervisorState, tuple[Effect, ...]]
 
 
@@ -339,6 +360,8 @@ def _decide(state: SupervisorState, event: Event, now: float) -> Step:  # noqa: 
             return _stopped(state, event, now), ()
         case ChildAnswered():
             return _answered(state, event, now), ()
+        case AnswerWanted():
+            return _ask(state, state.children[event.name], now)
         case ChildEnded():
             return _ended(state, event, now)
         case StopChildren():
@@ -363,8 +386,9 @@ def next_deadline(state: SupervisorState) -> float | None:
 
 
 def overdue(state: SupervisorState, now: float) -> list[str]:
-    """Return the actors that will be killed unless their processes are working."""
-    return [child.spec.name for child in state.children.values() if _may_be_slow(child) and _is_overdue(child, now)]
+    """Return the actors that will be killed, or abandoned, unless their processes are working."""
+    late = (child for child in state.children.values() if _is_overdue(child, now))
+    return [child.spec.name for child in late if _may_be_slow(child) or child.is_killed]
 
 
 def _may_be_slow(child: Child) -> bool:
@@ -470,6 +494,7 @@ def _create(state: SupervisorState, children: Iterable[Child], reason: str, now:
             replacing=False,
             finished=False,
             owes_answer=False,
+            is_killed=False,
         )
         state = _updated(state, started)
         effects.append(CreateChild(name=child.spec.name, incarnation=incarnation))
@@ -489,14 +514,32 @@ def _ready(state: SupervisorState, event: ChildReady, now: float) -> SupervisorS
     if child.state is not ActorState.STARTING or child.replacing:
         return _updated(state, child)
     ask_at = now + ASK_EVERY_S if child.spec.is_asked else None
-    return _updated(state, replace(child, state=ActorState.RUNNING, pid=event.pid, since=now, deadline=ask_at))
+    return _updated(
+        state, replace(child, state=ActorState.RUNNING, pid=event.pid, since=now, answered_at=now, deadline=ask_at)
+    )
 
 
 def _answered(state: SupervisorState, event: ChildAnswered, now: float) -> SupervisorState:
     child = _find(state, event.name, event.incarnation)
     if child is None or child.state is not ActorState.RUNNING or not child.owes_answer:
         return state
-    return _updated(state, replace(child, owes_answer=False, missed_deadline=None, deadline=now + ASK_EVERY_S))
+    return _updated(
+        state, replace(child, owes_answer=False, missed_deadline=None, answered_at=now, deadline=now + ASK_EVERY_S)
+    )
+
+
+def _may_be_asked(child: Child) -> bool:
+    return child.spec.is_asked and child.state is ActorState.RUNNING and not child.finished and not child.owes_answer
+
+
+def _asked(child: Child, now: float) -> Child:
+    return replace(child, owes_answer=True, asked_at=now, deadline=now + ANSWER_DEADLINE_S)
+
+
+def _ask(state: SupervisorState, child: Child, now: float) -> Step:
+    if not _may_be_asked(child):
+        return state, ()
+    return _updated(state, _asked(child, now)), (AskChild(name=child.spec.name),)
 
 
 def _crashed(state: SupervisorState, event: ChildCrashed, now: float) -> SupervisorState:
@@ -735,6 +778,13 @@ def _replace_child(state: SupervisorState, event: ReplaceChild, now: float) -> S
     return _updated(state, replace(_stopping(child, event.reason, now), replacing=True)), (StopChild(name=event.name),)
 
 
+def _cannot_end(child: Child, activity: ProcessActivity | None) -> bool:
+    """Return whether the process of a killed actor is still there, and does not even wait for a processor."""
+    if not child.is_killed or child.carrier or child.state in ABSENT or activity is None:
+        return False
+    return activity.is_blocked or not activity.waits
+
+
 def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: float) -> Step:
     if state.given_up:
         return state, ()
@@ -744,9 +794,11 @@ def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: fl
         if not _is_overdue(child, now):
             continue
         activity = event.activities.get(child.spec.name) if _may_be_slow(child) else None
-        is_well = child.state is ActorState.RUNNING and not child.finished and not child.owes_answer
-        if child.spec.is_asked and is_well:
-            changed.append(replace(child, owes_answer=True, deadline=now + ANSWER_DEADLINE_S))
+        if _cannot_end(child, event.activities.get(child.spec.name)):
+            changed.append(replace(child, deadline=now + EXIT_DEADLINE_S))
+            effects.append(AbandonChild(name=child.spec.name, incarnation=child.incarnation))
+        elif _may_be_asked(child):
+            changed.append(_asked(child, now))
             effects.append(AskChild(name=child.spec.name))
         elif child.state is ActorState.BACKING_OFF:
             state, created = _create(state, [child], f"{child.reason}; restarted", now)
@@ -765,6 +817,6 @@ def _check_deadlines(state: SupervisorState, event: ActorDeadlinePassed, now: fl
         ):
             changed.append(replace(child, missed_deadline=missed, deadline=missed.judge_again_at))
         else:
-            changed.append(replace(child, missed_deadline=None, deadline=now + EXIT_DEADLINE_S))
+            changed.append(replace(child, missed_deadline=None, is_killed=True, deadline=now + EXIT_DEADLINE_S))
             effects.append(KillChild(name=child.spec.name, incarnation=child.incarnation))
     return _updated(state, *changed), tuple(effects)

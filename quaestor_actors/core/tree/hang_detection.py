@@ -3,7 +3,7 @@
 A process that hangs sleeps: it neither uses a processor nor waits for one. But an actor that has answered sleeps, too,
 while its supervisor still has other messages to read. So it hangs only if it sleeps for some seconds, and they count
 in part while the supervisor itself is busy. A process in an endless loop uses a processor for ever, so its processor
-time is limited, too.
+time is limited, too. So is the time in which it only waits for a disk, which may never answer.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ JUDGE_EVERY_S = 1.0
 """How long a late actor is watched between two judgements."""
 ASLEEP_S = 3.0
 """An actor that sleeps for so long after its deadline hangs."""
+BLOCKED_S = 10.0
+"""So does an actor that waits for a disk for so long, and never runs in between."""
 LATE_S = 0.5
 """A supervisor that judges this much later than planned was itself held up, and has not read its actors' messages."""
 BUSY = 0.8
@@ -35,6 +37,8 @@ class ProcessActivity:
     """How much processor time it has used since its start."""
     waits: bool
     """It could continue, but waits for a processor or for a disk."""
+    is_blocked: bool = False
+    """It waits for a disk."""
     queued_s: float = 0.0
     """How long it has waited for a processor since its start."""
 
@@ -56,6 +60,8 @@ class MissedDeadline:
     judge_again_at: float
     asleep_s: float = 0.0
     """How long it has slept without a break."""
+    blocked_s: float = 0.0
+    """How long it has waited for a disk without a break."""
 
 
 def judge(
@@ -75,7 +81,7 @@ def judge(
         now: seconds of the caller's monotonic clock.
         supervisor_awake_s: how long the supervisor's own process has had something to do since its start.
     """
-    first_s, asleep_s = activity.processor_s, 0.0
+    first_s, asleep_s, blocked_s = activity.processor_s, 0.0, 0.0
     if before is not None:
         first_s = before.first_s
         passed_s = now - before.judged_at
@@ -85,7 +91,9 @@ def judge(
         if not activity.waits and activity.awake_s - before.awake_s < AWAKE * passed_s:
             is_held_up = is_late or supervisor_awake_s - before.supervisor_awake_s >= BUSY * passed_s
             asleep_s = before.asleep_s + JUDGE_EVERY_S * (HELD_UP_SHARE if is_held_up else 1.0)
-        if asleep_s >= ASLEEP_S:
+        if activity.is_blocked and activity.awake_s == before.awake_s:
+            blocked_s = before.blocked_s + JUDGE_EVERY_S
+        if asleep_s >= ASLEEP_S or blocked_s >= BLOCKED_S:
             return None
     return MissedDeadline(
         first_s=first_s,
@@ -94,4 +102,5 @@ def judge(
         judged_at=now,
         judge_again_at=now + JUDGE_EVERY_S,
         asleep_s=asleep_s,
+        blocked_s=blocked_s,
     )

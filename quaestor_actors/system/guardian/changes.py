@@ -336,6 +336,11 @@ class Changes:
             case _:
                 self.differs = ""
 
+    def write_rest(self) -> None:
+        """Try again to write what the history has only in memory."""
+        self._history.write_rest()
+        self._report_fault()
+
     def _report_fault(self) -> None:
         if self._history.fault and self._history.fault != self._fault:
             self._say(f"{self._history.fault}; the history of the configuration is kept in memory")

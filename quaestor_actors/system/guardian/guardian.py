@@ -14,6 +14,7 @@ import select
 import signal
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import assert_never
@@ -55,6 +56,8 @@ from quaestor_actors.core.operator.plan import Plan
 from quaestor_actors.core.restart import Backoff
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
+from quaestor_actors.files import bounded
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.system.guardian import scale_notes, stop_notes
 from quaestor_actors.system.guardian.actor_tree import ActorTree, kill_and_wait, start_tree
 from quaestor_actors.system.guardian.admin_record import AdminRecord
@@ -183,7 +186,8 @@ class Guardian:
         for folder in self._folders:
             runtime_directory.make_private(folder)
         if not disk_faults.forbids(self._logs):
-            runtime_directory.make_private(self._logs)
+            with suppress(UnresponsiveError):
+                bounded.write(self._logs, runtime_directory.make_private, self._logs)
         lock = LauncherLock(self._directory, self._spec.name)
         self._files = RuntimeFiles(self._directory, self._say, folders=self._folders, logs=self._logs, lock=lock)
         try:
@@ -210,7 +214,7 @@ class Guardian:
         if makes_cookie:
             self._files.add(COOKIE_NAME, cookie, is_damaged=is_torn)
         if self._endpoint.peers:
-            self._files.add(store_file.COOKIE_NAME, cookie)
+            self._files.add(runtime_directory.COOKIE_COPY_NAME, cookie)
         settings.configure(
             cookie=cookie,
             title=f"quaestor: {self._spec.name}",
@@ -416,6 +420,7 @@ class Guardian:
     def _tick(self, tree: ActorTree) -> None:
         self._files.keep()
         self._door.keep()
+        self._changes.write_rest()
         if self._log is not None:
             self._log.keep()
         self._service.take(readiness.TimePassed())

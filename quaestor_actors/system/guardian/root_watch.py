@@ -63,7 +63,9 @@ class RootWatch:
         if activity is None:
             return False
         before_s, self._awake_s = self._awake_s, activity.awake_s
-        return activity.waits or self._awake_s - before_s >= AWAKE * passed_s
+        # A wait for a disk in which it has never run may last for ever.
+        is_stuck = activity.is_blocked and self._awake_s == before_s
+        return (activity.waits and not is_stuck) or self._awake_s - before_s >= AWAKE * passed_s
 
 
 class AdminWatch(RootWatch):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import disk_faults
@@ -22,6 +23,8 @@ from quaestor_actors.adapters.records.runtime_directory import (
     system_text,
 )
 from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.files import bounded, paths
+from quaestor_actors.files.bounded import UnresponsiveError
 
 LOOK_S = 1.0
 RETRY_S = 1.0
@@ -112,15 +115,17 @@ class RuntimeFiles:
             self._write()
         if missing and was_written and self.retry_at is None:
             self._say(f"restored after it was removed or changed: {', '.join(map(str, missing))}")
-        if self._logs is not None and not self._logs.is_dir():
-            self._make_logs(self._logs)
+        # `_look_at_disks` reports a directory that does not answer.
+        with suppress(UnresponsiveError):
+            if self._logs is not None and not paths.is_folder(self._logs):
+                self._make_logs(self._logs)
         if now >= self._disks_at:
             self._disks_at = now + DISKS_S
             self._look_at_disks()
 
     def _make_logs(self, logs: Path) -> None:
         try:
-            runtime_directory.make_private(logs)
+            bounded.write(logs, runtime_directory.make_private, logs)
         except OperationError as error:
             if self._has_logs:
                 self._say(f"{error}; members are kept, and their output waits in memory")

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import assert_never
 
 from quaestor_actors.actors.messages.launcher import Changed
+from quaestor_actors.actors.messages.view import UNKNOWN
 from quaestor_actors.actors.root.child_plans import BALANCER
 from quaestor_actors.adapters.machine.systemd import Notifier
 from quaestor_actors.core.member.state import MemberState
@@ -74,7 +75,11 @@ class ServiceManager:
         if any(actor.name == BALANCER and actor.state == ActorState.RUNNING for actor in change.actors):
             self.take(readiness.BalancerListens())
         if change.members:
-            states = {member.member: MemberState(member.state) for member in change.members}
+            # For the manager, a member whose state is unknown does not serve yet.
+            states = {
+                each.member: MemberState.PENDING if each.state == UNKNOWN else MemberState(each.state)
+                for each in change.members
+            }
             self.take(readiness.MembersChanged(states=states))
 
     def reloading(self) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine.parent_process import die_with_launcher, die_with_parent
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
-from quaestor_actors.adapters.output.output_file import open_output
+from quaestor_actors.adapters.output.output_file import open_own_output
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.system.network.settings import Settings
 
@@ -28,7 +28,7 @@ def set_up(settings: Settings, *, is_admin: bool) -> None:
     if settings.log_path is not None:
         # No process below may hold on to the terminal of the launcher.
         _redirect(0, os.open(os.devnull, os.O_RDONLY))
-        output = open_output(settings.log_path)
+        output = open_own_output(settings.log_path)
         os.dup2(output, 1)
         _redirect(2, output)
     if settings.pid_path is not None:

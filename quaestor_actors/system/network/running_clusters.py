@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
+from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.records import cluster_marks, runtime_directory
 from quaestor_actors.adapters.records.cluster_marks import Role
 from quaestor_actors.adapters.records.launchers import BALANCER_ALONE, possible_clusters
@@ -17,6 +18,7 @@ from quaestor_actors.adapters.records.runtime_directory import SystemRecord
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.system.network import cookie
 
 RETURN_S = 3.0
@@ -309,7 +311,17 @@ def cookie_of(directory: Path, record: SystemRecord) -> bytes:
     # `load_cookie` removes the variable, which may be needed again.
     digits = os.environ.get(COOKIE_VARIABLE)
     try:
-        return cookie.load_cookie(Path(record.cookie_file) if record.cookie_file else directory / "cookie")
+        return cookie.load_cookie(_find_cookie(directory, record))
     finally:
         if digits is not None:
             os.environ[COOKIE_VARIABLE] = digits
+
+
+def _find_cookie(directory: Path, record: SystemRecord) -> Path:
+    if not record.cookie_file:
+        return directory / "cookie"
+    try:
+        remote_disks.require_answer(Path(record.cookie_file))
+    except UnresponsiveError:
+        return directory / runtime_directory.COOKIE_COPY_NAME
+    return Path(record.cookie_file)

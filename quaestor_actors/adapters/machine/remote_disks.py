@@ -1,0 +1,68 @@
+"""Asks whether a remote file system answers, for commands that are about to read from it.
+
+Another process asks. A thread would not do: FUSE can block a thread so that its process never ends.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import sys
+import threading
+from pathlib import Path
+
+from quaestor_actors import system_calls
+from quaestor_actors.files import mounts
+from quaestor_actors.files.bounded import PATIENCE_S, UnresponsiveError
+
+_PROGRAM = "import os, sys; print(flush=True); os.statvfs(sys.argv[1])"
+
+_lock = threading.Lock()
+_stuck: dict[tuple[Path, frozenset[str]], int] = {}
+"""The pids of processes that were killed while they waited, by their path and the mounts of that time."""
+
+
+def require_answer(path: Path) -> None:
+    """Check that a path is on a local file system, or on one that answers now.
+
+    Raises:
+        UnresponsiveError: it does not answer.
+    """
+    if not mounts.is_remote(path):
+        return
+    key = path, mounts.remote_mounts()
+    with _lock:
+        if key in _stuck and not os.waitpid(_stuck[key], os.WNOHANG)[0]:
+            raise UnresponsiveError(path)
+        _stuck.pop(key, None)
+    pid = _start(path)
+    pidfd = system_calls.pidfd_open(pid)
+    try:
+        ended = select.poll()
+        ended.register(pidfd)
+        if ended.poll(PATIENCE_S * 1000):
+            os.waitpid(pid, 0)
+            return
+    finally:
+        os.close(pidfd)
+    os.kill(pid, signal.SIGKILL)
+    with _lock:
+        _stuck[key] = pid
+    raise UnresponsiveError(path)
+
+
+def _start(path: Path) -> int:
+    """Start the process, and return when it runs: on a busy machine that may take longer than the answer."""
+    running, output = os.pipe()
+    null = [(os.POSIX_SPAWN_OPEN, each, os.devnull, os.O_RDWR, 0) for each in (0, 2)]
+    with open(running, "rb", buffering=0) as started:  # noqa: PTH123 - a descriptor
+        try:
+            command = [sys.executable, "-I", "-S", "-c", _PROGRAM, str(path)]
+            pid = os.posix_spawn(
+                command[0], command, os.environ, file_actions=[(os.POSIX_SPAWN_DUP2, output, 1), *null]
+            )
+        finally:
+            os.close(output)
+        started.read(1)
+    return pid

@@ -1,0 +1,93 @@
+"""Starts programs so that one on a file system that does not answer blocks no thread but the one that starts it.
+
+A start waits until the new process has entered its directory and opened its program. `os.posix_spawn` holds the
+interpreter's lock meanwhile, and so does `subprocess` before Python 3.11.5.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import functools
+import os
+import sys
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from quaestor_actors.adapters.machine import proc_stat
+
+POPEN_BLOCKS_THREADS: Final = sys.version_info < (3, 11, 5)
+"""Without a `preexec_fn`; see gh-104372 of CPython."""
+
+_SET_SIGNALS_TO_DEFAULT: Final = 0x04
+_SET_SESSION: Final = 0x80
+_OPAQUE: Final = ctypes.c_uint64 * 128
+"""Larger than the structures of posix_spawn(3) in glibc and musl."""
+_FORKED_WITHOUT_EXEC: Final = 0x40
+"""PF_FORKNOEXEC among the flags in proc_pid_stat(5)."""
+
+_libc = ctypes.CDLL(None)
+
+
+def spawn(command: Sequence[str], environment: Mapping[str, str], *, output: int, defaults: tuple[int, ...]) -> int:
+    """Start a program in a session of its own, without input, and return its pid.
+
+    Args:
+        command: the path of the program, and its arguments.
+        environment: all its variables.
+        output: its standard output and standard error.
+        defaults: the signals that get their default effect.
+
+    Raises:
+        OSError: it was not started.
+        ValueError: a text has a NUL, or the name of a variable is not valid.
+    """
+    if any(not name or "=" in name[1:] for name in environment):
+        raise ValueError("illegal environment variable name")
+    arguments, variables = _array(command), _array([f"{name}={value}" for name, value in environment.items()])
+    pid, actions = ctypes.c_int(), _OPAQUE()
+    _libc.posix_spawn_file_actions_init(actions)
+    try:
+        # In this order the output may have any number, also one of the three.
+        number = (
+            _libc.posix_spawn_file_actions_adddup2(actions, output, 1)
+            or _libc.posix_spawn_file_actions_adddup2(actions, output, 2)
+            or _libc.posix_spawn_file_actions_addopen(actions, 0, b"/dev/null", os.O_RDONLY, 0)
+            or _libc.posix_spawn(ctypes.byref(pid), arguments[0], actions, _attributes(defaults), arguments, variables)
+        )
+    finally:
+        _libc.posix_spawn_file_actions_destroy(actions)
+    if number:
+        raise OSError(number, os.strerror(number), command[0])
+    return pid.value
+
+
+def _array(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
+    encoded = os.fsencode("\0".join(texts)).split(b"\0") if texts else []
+    if len(encoded) != len(texts):
+        raise ValueError("embedded null byte")
+    return (ctypes.c_char_p * (len(encoded) + 1))(*encoded)
+
+
+@functools.cache
+def _attributes(defaults: Iterable[int]) -> ctypes.Array[ctypes.c_uint64]:
+    attributes, signals = _OPAQUE(), _OPAQUE()
+    _libc.posix_spawnattr_init(attributes)
+    _libc.sigemptyset(signals)
+    for number in defaults:
+        _libc.sigaddset(signals, int(number))
+    _libc.posix_spawnattr_setsigdefault(attributes, signals)
+    _libc.posix_spawnattr_setflags(attributes, ctypes.c_short(_SET_SIGNALS_TO_DEFAULT | _SET_SESSION))
+    return attributes
+
+
+def unstarted_children(thread_id: int | None) -> list[int]:
+    """Return the children of a thread of this process that have not become their program yet."""
+    found = []
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        for child in map(int, proc_stat.read_whole(f"/proc/self/task/{thread_id}/children").split()):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                fields = proc_stat.read(f"/proc/{child}/stat").rpartition(b")")[2].split()
+                if int(fields[6]) & _FORKED_WITHOUT_EXEC and fields[0] != b"Z":
+                    found.append(child)
+    return found

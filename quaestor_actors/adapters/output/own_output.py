@@ -1,0 +1,79 @@
+"""The standard error of quaestor's own processes, for lines that must not hold them up.
+
+It may be a pipe whose reader has stopped, a terminal after Ctrl+S, or a file on a disk that does not answer.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import threading
+from collections import deque
+from collections.abc import Callable
+from typing import TextIO, cast
+
+from quaestor_actors.files import bounded
+
+MOST_WAITING = 10_000
+"""The number of texts that wait while nothing can be written. Older ones are dropped."""
+
+
+def without_blocking(stream: TextIO, *, keep_file: Callable[[], None] = lambda: None) -> TextIO:
+    """Return a stream that writes each text at once, or as soon as possible. It ignores a closed or full file.
+
+    Args:
+        stream: has the descriptor; one without a descriptor never blocks, and is returned itself.
+        keep_file: runs before and after a write, and may block, too.
+    """
+    try:
+        stream.fileno()
+    except (AttributeError, io.UnsupportedOperation):
+        return stream
+    return cast("TextIO", _Output(stream, keep_file))
+
+
+class _Output(io.TextIOBase):
+    def __init__(self, stream: TextIO, keep_file: Callable[[], None]) -> None:
+        self._stream = stream
+        self._keep_file = keep_file
+        self._waiting: deque[str] = deque(maxlen=MOST_WAITING)
+        self._is_writing = threading.Lock()
+        self._pid = os.getpid()
+
+    def write(self, text: str, /) -> int:
+        """Write a text, with one system call if possible: several processes may write to the same file."""
+        if self._pid != os.getpid():
+            # The parent writes what waited at the fork.
+            self._waiting, self._is_writing, self._pid = deque(maxlen=MOST_WAITING), threading.Lock(), os.getpid()
+        self._waiting.append(text)
+        if self._is_writing.acquire(blocking=False):
+            bounded.Call(self._write_waiting).wait(bounded.patience_s())
+        return len(text)
+
+    def _write_waiting(self) -> None:
+        while True:
+            try:
+                self._keep_file()
+                while self._waiting:
+                    self._write_now(self._waiting.popleft())
+                self._keep_file()
+            finally:
+                self._is_writing.release()
+            if not self._waiting or not self._is_writing.acquire(blocking=False):
+                return
+
+    def _write_now(self, text: str) -> None:
+        # Not through the stream: a fork flushes that, and would wait for its lock.
+        data = text.encode(self._stream.encoding, "backslashreplace")
+        with contextlib.suppress(OSError):
+            while data:
+                data = data[os.write(self.fileno(), data) :]
+
+    def fileno(self) -> int:
+        """Return the descriptor."""
+        return self._stream.fileno()
+
+    def isatty(self) -> bool:
+        """Return whether it is a terminal."""
+        return self._stream.isatty()

@@ -1,0 +1,189 @@
+"""Pipes where files should be, and files that answer late: each part goes on, and loses nothing."""
+
+from __future__ import annotations
+
+import fcntl
+import logging
+import os
+import socket
+import subprocess
+import sys
+import threading
+import time
+from contextlib import closing, contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from support.plain_servers import Probing, command
+from support.waiting import wait_until
+
+from quaestor_actors.actors.event_ring import EventRing
+from quaestor_actors.adapters.health import plain_probes
+from quaestor_actors.adapters.machine.file_watch import FileWatch, signature_of
+from quaestor_actors.adapters.members import processes
+from quaestor_actors.adapters.members.start_needs import lacking
+from quaestor_actors.adapters.output.member_output import last_lines, last_words
+from quaestor_actors.adapters.output.own_output import without_blocking
+from quaestor_actors.adapters.records.event_log import ClusterEvents
+from quaestor_actors.adapters.records.history import History
+from quaestor_actors.core.agent.launch import launch_spec
+from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.event import Event, EventKind
+from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.operator.history import Result
+from quaestor_actors.core.spec import AgentSpec
+from quaestor_actors.errors import SpawnError
+from quaestor_actors.files import bounded
+from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.files.secret_file import UNCHECKED, load_secret
+
+
+@pytest.fixture(autouse=True)
+def _impatient():
+    bounded.set_patience(0.2)
+    yield
+    # Its timeouts would make the next tests impatient.
+    bounded._begin_anew()
+
+
+@contextmanager
+def leased(path: Path):
+    """Let each open(2) of a file wait, as for a file server's client that has it; see "Leases" in fcntl(2)."""
+    program = (
+        "import fcntl, signal, sys; signal.signal(signal.SIGIO, signal.SIG_IGN); file = open(sys.argv[1]); "
+        "fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK); print(flush=True); sys.stdin.read()"
+    )
+    with subprocess.Popen(
+        [sys.executable, "-S", "-c", program, path], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as holder:
+        assert holder.stdout.readline()
+        yield
+
+
+@contextmanager
+def unresponsive(*subjects):
+    """Let this process know that subjects do not answer."""
+    back = threading.Event()
+    for subject in subjects:
+        with pytest.raises(UnresponsiveError):
+            bounded.read(subject, back.wait)
+    try:
+        yield
+    finally:
+        back.set()
+        wait_until(lambda: not bounded.has_late_calls())
+
+
+def spawn(spec: AgentSpec, log: Path):
+    return processes.spawn(launch_spec(spec, 1), member="test Web/1 1 0", port=None, environment={}, log_path=log)
+
+
+def test__log_that_is_a_pipe__fails_the_start_by_name_and_blocks_no_reader(tmp_path):
+    os.mkfifo(log := tmp_path / "Web-1.log")
+    os.mkfifo(tmp_path / "Web.events")
+    with pytest.raises(SpawnError, match=f"{log}; .* nor a pipe without a reader"):
+        spawn(AgentSpec(agent_type="Web", executable="/bin/true"), log)
+    assert (last_words(log, since=0), last_lines(log, 5), ClusterEvents(tmp_path).added()) == ("", [], [])
+    assert not bounded.has_late_calls()
+
+
+@pytest.mark.parametrize("keys", [{}, {"umask": 0o077}], ids=["posix_spawn", "Popen"])
+def test__program_that_cannot_be_opened__is_named_and_does_not_start_later(tmp_path, keys):
+    (program := tmp_path / "program").write_text(f"#!/bin/sh\necho > {tmp_path}/started\n")
+    program.chmod(0o700)
+    spec = AgentSpec(agent_type="Web", executable=str(program), **keys)
+    with leased(program):
+        with pytest.raises(SpawnError, match=f"^{program} does not answer$"):
+            spawn(spec, tmp_path / "log")
+        assert lacking(spec) == f"{program} does not answer"
+    wait_until(lambda: not lacking(spec))
+    assert not (tmp_path / "started").exists()
+
+
+def test__name_service_that_does_not_answer__is_named(monkeypatch):
+    back, resolve = threading.Event(), socket.getaddrinfo
+    monkeypatch.setattr(
+        socket, "getaddrinfo", lambda _, *more, **keys: back.wait() and resolve("127.0.0.1", *more, **keys)
+    )
+    spec = AgentSpec(agent_type="Web", executable="/bin/true", host_name="web.example")
+    assert lacking(spec) == "the name service for web.example does not answer"
+    back.set()
+    wait_until(lambda: not lacking(spec))
+
+
+def test__events_whose_write_is_late__arrive_once_and_in_order(tmp_path):
+    (path := tmp_path / "Web.events").touch()
+    clock = iter(range(0, 10**9, 10))
+    outside = SimpleNamespace(clock=lambda: next(clock), wall_clock=time.time)
+    ring = EventRing(SimpleNamespace(outside=outside, wake_at=lambda *_: None, log=logging.getLogger("test")), path)
+    events = [
+        Event(at=n, kind=EventKind.MEMBER, subject="Web/1", before=None, after=str(n), reason="") for n in range(3)
+    ]
+    with leased(path):
+        ring.write(events[:1])
+        ring.write(events[1:2])
+    wait_until(lambda: not bounded.has_late_calls())
+    ring.write(events[2:])
+    assert [each.after for each in ClusterEvents(tmp_path).added()] == ["0", "1", "2"]
+
+
+def add(history: History, digest: str):
+    return history.add(Configuration(files={}, folder="/srv", links={}, digest=digest), by="anna", how="apply")
+
+
+def test__history__keeps_entries_until_its_directory_answers_and_overwrites_none(tmp_path):
+    history = History(tmp_path)
+    history.judge(add(history, "first"), Result.GOOD)
+    with unresponsive(tmp_path):
+        second = add(history, "second")
+        launched_meanwhile = History(tmp_path)
+        assert add(launched_meanwhile, "unaware").number == 1
+        assert history.fault == f"{tmp_path} does not answer"
+    history.write_rest()
+    launched_meanwhile.write_rest()
+    assert (second.number, second.former, history.fault) == (2, 1, "")
+    assert [each.configuration.digest for each in History(tmp_path).read().entries] == ["first", "second"]
+
+
+def test__file_that_does_not_answer__counts_as_unchanged_and_hides_no_other_change(tmp_path):
+    (tmp_path / "share").mkdir()
+    own, shared = tmp_path / "own.yml", tmp_path / "share" / "tls.pem"
+    for file in (own, shared):
+        file.write_text("1")
+    watch, signature = FileWatch([own]), signature_of(shared)
+    watch.follow([str(shared)], read_at_ns=time.time_ns() + 10**9)
+    watch.forget_changes()
+    with unresponsive("the configuration", shared.parent):
+        shared.unlink()
+        assert signature_of(shared) == signature
+        with pytest.raises(UnresponsiveError, match=str(shared)):
+            load_secret(shared, UNCHECKED)
+        assert not any(watch.has_changed() for _ in range(3))
+        own.write_text("22")
+        assert any(watch.has_changed() for _ in range(3))
+    assert any(watch.has_changed() for _ in range(3))
+
+
+def test__own_output_to_a_pipe_that_nobody_reads__waits_in_memory():
+    reading, writing = os.pipe()
+    size = fcntl.fcntl(writing, fcntl.F_SETPIPE_SZ, 4096)
+    lines = [f"{number:099}\n" for number in range(size // 25)]
+    with open(reading) as reader, open(writing, "w") as stream:  # noqa: PTH123 - descriptors
+        output = without_blocking(stream)
+        for line in lines:
+            output.write(line)
+        assert [reader.readline() for _ in lines] == lines
+
+
+def test__check_whose_command_cannot_be_opened__is_named_and_delays_no_other(tmp_path, monkeypatch):
+    monkeypatch.setattr(plain_probes, "CHECKS_AT_ONCE", 1)
+    monkeypatch.setattr(plain_probes, "LONGEST_TURN_S", 0.05)
+    (program := tmp_path / "check").write_text("#!/bin/sh\n")
+    program.chmod(0o700)
+    with closing(Probing()) as probing, leased(program):
+        probing.add(command(str(program), timeout_s=600), key="patient")
+        probing.add(command("true"), key="other")
+        probing.expect(Health.SERVING, key="other")
+        probing.add(command(str(program), timeout_s=0.2))
+        assert probing.expect(Health.TIMEOUT).endswith("/check does not answer")
