@@ -192,7 +192,7 @@ def _try_out(spec: ActorSpec, place: Place, report: Report) -> tuple[str, ...]:
             check=False,
         )
     except subprocess.TimeoutExpired:
-        report.fault(place, f"{spec.class_name} takes longer than {_TRIAL_S:g} s to import")
+        report.lack(place, f"{spec.class_name} takes longer than {_TRIAL_S:g} s to import")
         return ()
     try:
         answer = json.loads(trial.stdout or b"")

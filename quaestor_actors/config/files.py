@@ -17,7 +17,7 @@ from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE,
 from quaestor_actors.files import bounded
 from quaestor_actors.files.bounded import NO_ANSWER, UnresponsiveError
 from quaestor_actors.files.folder_names import links_in, stable_name, still_there
-from quaestor_actors.files.paths import absolute, seems_to_exist
+from quaestor_actors.files.paths import absolute, name_pattern, seems_to_exist
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Mapping
@@ -112,7 +112,7 @@ class ConfigFiles:
         return absolute(Path(glob.escape(str(self.folder)), pattern))
 
     def _matches(self, pattern: str) -> list[Path]:
-        found = bounded.read(absolute(self.folder / pattern), _find_names, pattern, self.folder)
+        found = bounded.read(name_pattern(absolute(self.folder / pattern)), _find_names, pattern, self.folder)
         return [self.directory / name for name in found if self._may_be_included(self.folder / name)]
 
     def _may_be_included(self, file: Path) -> bool:

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from quaestor_actors.config.yaml.report import Place, one_line
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, usual_name
 from quaestor_actors.errors import ConfigError, ConfigFault
-from quaestor_actors.files.paths import is_file
+from quaestor_actors.files.paths import is_file, require_answer
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import Report
@@ -125,6 +125,7 @@ def _folder_of(file: Path, file_name: str) -> Path:
 
 def spellings(folder: Path, file_name: str) -> list[Path]:
     """Return the files of a folder that have this name in any spelling, the usual spelling first."""
+    require_answer(folder.absolute())
     usual = folder / file_name
     found = [usual] if os.path.lexists(usual) else []
     for name in _names_in(folder):

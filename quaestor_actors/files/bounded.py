@@ -3,6 +3,9 @@
 A dead file server or name service blocks its callers for hours, and no signal interrupts them. So a process that serves
 many agents makes each such call on another thread. If the call is late, the caller gets an `UnresponsiveError` and goes
 on. The call goes on, too, and until it returns, further calls on its subject and below it fail at once.
+
+Calls on the root file system are made directly. Nothing works without that one, and on a busy machine each change of
+threads costs milliseconds.
 """
 
 from __future__ import annotations
@@ -14,17 +17,19 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from pathlib import PurePath
+from pathlib import Path
 from queue import SimpleQueue
 from typing import Any, Final, Generic, TypeVar, cast
 
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files.mounts import remote_mounts
+from quaestor_actors.files.mounts import is_on_root_disk, is_remote, remote_mounts
 
 PATIENCE_S: Final = 1.0
 """How long a caller waits. Each timeout of the last `_RECENT_S` halves it, down to `_LEAST_SHARE` of it."""
 _RECENT_S: Final = 10.0
 _LEAST_SHARE: Final = 0.02
+_SLOW_SHARE: Final = 0.1
+"""A call to a file server that takes this share of the patience counts as a timeout, too."""
 _LAST_CHANCE_S: Final = 0.005
 """For a thread that sleeps only because the caller had the interpreter's lock."""
 KEPT_S: Final = 30.0
@@ -34,7 +39,7 @@ NO_ANSWER: Final = "it does not answer"
 
 Result = TypeVar("Result")
 Subject = str | os.PathLike[str]
-"""An absolute path, or words such as `the name service for db1`."""
+"""The one path that a call touches, or words such as `the name service for db1`."""
 
 
 class UnresponsiveError(OperationError, OSError):
@@ -192,7 +197,7 @@ class _Calls:
         answered, is_blocked = self._find(subject, (function, arguments))
         if not is_blocked:
             call = Call(function, *arguments)
-            if self._wait(call, is_patient=answered is None):
+            if self._wait(subject, call, is_patient=answered is None):
                 self._forget(subject, call.request)
                 return call.result()
             # A subject that is only slow must get to the other calls, too.
@@ -217,7 +222,7 @@ class _Calls:
             if answered is not None and release is None:
                 return cast("Result", answered.result())
             call = Call(function, *arguments)
-            if self._wait(call, is_patient=True):
+            if self._wait(subject, call, is_patient=True):
                 return call.result()
             if release is not None:
                 call.abandon(release)
@@ -250,19 +255,22 @@ class _Calls:
         recent = sum(at > time.monotonic() - _RECENT_S for at in tuple(self._timeouts)) if self._timeouts else 0
         return self.longest_s * max(_LEAST_SHARE, 0.5**recent)
 
-    def _wait(self, call: Call[Any], *, is_patient: bool) -> bool:
+    def _wait(self, subject: str, call: Call[Any], *, is_patient: bool) -> bool:
         """Return whether a call ends in time. Time in which it works, or waits for a CPU, is no reason to give up."""
         least_s = self.longest_s * _LEAST_SHARE
-        if call.wait(self.patience_s() if is_patient else least_s):
+        patience_s = self.patience_s() if is_patient else least_s
+        slow_s = min(patience_s, self.longest_s * _SLOW_SHARE)
+        if call.wait(slow_s):
             return True
-        while not call.is_blocked():
-            if call.wait(least_s):
-                return True
-        if call.wait(_LAST_CHANCE_S):
-            return True
-        if is_patient:
+        # A server that answers each call just in time would take all of the caller's time, too.
+        is_slow = slow_s < patience_s and call.is_blocked() and subject.startswith("/") and is_remote(Path(subject))
+        has_ended = call.wait(patience_s - slow_s)
+        while not has_ended and not call.is_blocked():
+            has_ended = call.wait(least_s)
+        has_ended = has_ended or call.wait(_LAST_CHANCE_S)
+        if is_slow or (is_patient and not has_ended):
             self._timeouts.append(time.monotonic())
-        return False
+        return has_ended
 
     def _add(self, late: _Late) -> None:
         with self._lock:
@@ -280,8 +288,10 @@ class _Calls:
 
     def _check_parents(self, subject: str) -> None:
         """Find the highest directory above a path that does not answer: a thousand other paths may be below it."""
-        for parent in map(str, reversed(PurePath(subject).parents) if subject.startswith("/") else ()):
-            if not self._wait(call := Call(ask_server, parent), is_patient=True):
+        for parent in map(str, reversed(Path(subject).parents) if subject.startswith("/") else ()):
+            if not is_on_root_disk(parent) and not self._wait(
+                parent, call := Call(ask_server, parent), is_patient=True
+            ):
                 self._add(_Late(parent, call, is_read=True))
                 return
 
@@ -300,7 +310,7 @@ def read(subject: Subject, function: Callable[..., Result], *arguments: Any) -> 
     Raises:
         UnresponsiveError: there is no result yet.
     """
-    if threading.get_ident() in _threads.own:
+    if _is_direct(os.fspath(subject)):
         return function(*arguments)
     return _calls.read(os.fspath(subject), function, arguments)
 
@@ -322,9 +332,13 @@ def write(
     Raises:
         UnresponsiveError: the call is late, and may still take effect; or it was not made.
     """
-    if threading.get_ident() in _threads.own:
+    if _is_direct(os.fspath(subject)):
         return function(*arguments)
     return _calls.write(os.fspath(subject), function, arguments, release)
+
+
+def _is_direct(subject: str) -> bool:
+    return threading.get_ident() in _threads.own or is_on_root_disk(subject)
 
 
 def patience_s() -> float:

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
+import stat
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from quaestor_actors.files import bounded, paths
 from quaestor_actors.files.bounded import UnresponsiveError
 
-_kept: str | None = None
+_CURRENT = "the current directory"
+"""After `umount -l` it has no path, and even to ask for one waits for its file system."""
+
+_kept: tuple[str, os.stat_result] | None = None
 
 
 def current_folder() -> Path:
@@ -23,14 +28,14 @@ def current_folder() -> Path:
     if is_plain and _is_current(named):
         return Path(named)
     try:
-        return Path.cwd()
-    except FileNotFoundError:
+        return bounded.read(_CURRENT, Path.cwd)
+    except (FileNotFoundError, UnresponsiveError):
         return Path(named if is_plain else os.sep)
 
 
 def _is_current(named: str) -> bool:
     try:
-        return bounded.read(named, os.path.samefile, named, os.curdir)
+        return os.path.samestat(paths.stat(named), bounded.read(_CURRENT, os.stat, os.curdir))
     except OSError:
         return False
 
@@ -107,17 +112,18 @@ def folder_of_release(folder: str | None, release: str | None) -> str | None:
 def remember_current_folder(name: Path) -> None:
     """Remember the name of the current folder, so that this process and its forks can find its replacement."""
     global _kept  # noqa: PLW0603 - actors are forked without arguments of ours
-    _kept = str(name)
+    with contextlib.suppress(OSError):
+        _kept = str(name), bounded.read(_CURRENT, os.stat, os.curdir)
 
 
 def replaced_current_folder() -> str | None:
     """Return the remembered name if another folder has it now; None: it is still the same folder, or there is none."""
+    if _kept is None:
+        return None
+    name, own = _kept
     try:
-        return _kept if _kept is not None and bounded.read(_kept, _is_other_directory, _kept) else None
-    except UnresponsiveError:
+        found = paths.stat(name)
+    except OSError:
         # A new process inherits the current one without touching it.
         return None
-
-
-def _is_other_directory(name: str) -> bool:
-    return paths.is_folder(name) and not _is_current(name)
+    return name if stat.S_ISDIR(found.st_mode) and not os.path.samestat(found, own) else None

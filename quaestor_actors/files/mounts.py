@@ -1,43 +1,148 @@
-"""The file systems that another machine or process serves. Nothing here touches any of them."""
+"""Which kind of file system a path leads to. The answers come from the kernel's tables."""
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
+import select
+import threading
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-_REMOTE: Final = re.compile(r"nfs4?|cifs|smb3|fuse.*|virtiofs|9p|ceph|afs|lustre|gpfs|beegfs|coda|pvfs2|vboxsf")
+_REMOTE: Final = re.compile(r"nfs4?|cifs|smb3|fuse.*|autofs|virtiofs|9p|ceph|afs|lustre|gpfs|beegfs|coda|pvfs2|vboxsf")
+_IN_MEMORY: Final = frozenset({"tmpfs", "ramfs", "devtmpfs", "proc", "sysfs", "cgroup", "cgroup2", "devpts", "mqueue"})
+_ESCAPED: Final = re.compile(r"\\([0-7]{3})")
 _MOST_LINKS: Final = 40
 """As in path_resolution(7)."""
-_ESCAPED: Final = re.compile(r"\\([0-7]{3})")
+
+
+@dataclass(frozen=True, slots=True)
+class _Table:
+    """The mounts of this process; see proc_pid_mountinfo(5)."""
+
+    separate: frozenset[str]
+    """The mount points of the file systems that may hang while the root file system works."""
+    remote: frozenset[str]
+    """The mount points of those that another machine or process serves."""
+    remote_ids: frozenset[str]
+
+
+class _Watch:
+    """Reads the table again when the kernel reports a change."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._changes = select.poll()
+        self._descriptor: int | None = None
+        self._table: _Table | None = None
+
+    def read(self) -> _Table | None:
+        """Return the present table; None: there is no free descriptor, or no /proc."""
+        with self._lock:
+            if self._table is None or self._changes.poll(0):
+                self._table = None
+                self.close()
+                with contextlib.suppress(OSError):
+                    self._descriptor = os.open("/proc/self/mountinfo", os.O_RDONLY | os.O_CLOEXEC)
+                    self._changes.register(self._descriptor, select.POLLPRI)
+                    with os.fdopen(self._descriptor, "rb", closefd=False) as file:
+                        self._table = _parse(os.fsdecode(file.read()))
+            return self._table
+
+    def close(self) -> None:
+        if self._descriptor is not None:
+            self._changes = select.poll()
+            # A fork may have closed all its descriptors.
+            with contextlib.suppress(OSError):
+                os.close(self._descriptor)
+            self._descriptor = None
+
+
+def _parse(text: str) -> _Table:
+    mounts = []
+    for line in text.split("\n")[:-1]:
+        number, _, device, _, place, *_ = line.split(" ")
+        kind = line.partition(" - ")[2].partition(" ")[0]
+        mounts.append((f"{number} {device}", device, _ESCAPED.sub(lambda code: chr(int(code[1], 8)), place), kind))
+    roots = {device for _, device, place, _ in mounts if place == "/"}
+    separate = [
+        (number, place, kind)
+        for number, device, place, kind in mounts
+        if device not in roots and kind not in _IN_MEMORY
+    ]
+    remote = [(number, place) for number, place, kind in separate if _REMOTE.fullmatch(kind)]
+    return _Table(
+        separate=frozenset(place for _, place, _ in separate),
+        remote=frozenset(place for _, place in remote),
+        remote_ids=frozenset(number for number, _ in remote),
+    )
 
 
 def remote_mounts() -> frozenset[str]:
-    """Return the line of each such file system in proc_pid_mountinfo(5). A new mount has another line."""
-    return frozenset(line for line in _table() if _is_remote(line))
+    """Return an id for each mount that another machine or process serves."""
+    table = _watch.read()
+    return frozenset() if table is None else table.remote_ids
 
 
 def is_remote(path: Path) -> bool:
-    """Return whether the way to a path leads through such a file system, also by links."""
-    places = {_ESCAPED.sub(lambda code: chr(int(code[1], 8)), line.split(" ")[4]) for line in remote_mounts()}
-    reached, ahead, links = Path("/"), list(path.absolute().parts[:0:-1]), 0
-    while places and str(reached) not in places and ahead and links < _MOST_LINKS:
-        name = ahead.pop()
-        reached = reached.parent if name == os.pardir else reached / name
-        if str(reached) not in places and os.path.islink(reached):  # noqa: PTH114 - Path's may raise
-            ahead += (reached.parent / reached.readlink()).parts[:0:-1]
-            reached, links = Path("/"), links + 1
-    return str(reached) in places
+    """Return whether the way to a path leads through such a mount."""
+    table = _watch.read()
+    return table is not None and _leads_through(str(path.absolute()), table.remote)
 
 
-def _is_remote(line: str) -> bool:
-    return _REMOTE.fullmatch(line.partition(" - ")[2].partition(" ")[0]) is not None
+def is_on_root_disk(path: str) -> bool:
+    """Return whether the whole way to an absolute path is on the root file system, or in memory."""
+    table = _watch.read()
+    return table is not None and path.startswith("/") and not _leads_through(path, table.separate)
 
 
-def _table() -> list[str]:
+def is_beside(pid: int, descriptor: int, path: Path) -> bool:
+    """Return whether an open file of a process is on the same mount as a path. It touches only the path.
+
+    Raises:
+        OSError: the process has ended, has no such descriptor, or is another user's.
+    """
+    for each in (path, *path.parents):
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            own = os.open(each, os.O_PATH | os.O_NOFOLLOW if each is path else os.O_PATH)
+            break
     try:
-        return os.fsdecode(Path("/proc/self/mountinfo").read_bytes()).split("\n")[:-1]
-    except OSError:
-        # There is no free descriptor, or no /proc.
-        return []
+        return _read_mount_id(pid, descriptor) == _read_mount_id("thread-self", own)
+    finally:
+        os.close(own)
+
+
+def _read_mount_id(process: int | str, descriptor: int) -> bytes:
+    with open(f"/proc/{process}/fdinfo/{descriptor}", "rb", buffering=0) as file:  # noqa: PTH123 - a text
+        return file.read(4096).partition(b"mnt_id:")[2].partition(b"\n")[0]
+
+
+def _leads_through(path: str, places: frozenset[str]) -> bool:
+    """Follow a path and its links as the kernel does, up to the first of some mount points."""
+    reached, ahead, links = "", path.split("/")[::-1], 0
+    while places and ahead and links < _MOST_LINKS:
+        if (name := ahead.pop()) in {"", os.curdir}:
+            continue
+        parent, reached = reached, reached.rpartition("/")[0] if name == os.pardir else f"{reached}/{name}"
+        if reached in places:
+            return True
+        try:
+            target = os.readlink(reached)  # noqa: PTH115 - a start follows a dozen paths
+        except (OSError, ValueError):
+            continue
+        ahead += target.split("/")[::-1]
+        reached, links = "" if target.startswith("/") else parent, links + 1
+    return False
+
+
+def _begin_anew() -> None:
+    """A fork shares the descriptor, and would take its parent's report."""
+    global _watch  # noqa: PLW0603 - it belongs to the process
+    _watch.close()
+    _watch = _Watch()
+
+
+_watch = _Watch()
+os.register_at_fork(after_in_child=_begin_anew)

@@ -59,6 +59,17 @@ def require_answer(path: os.PathLike[str] | str) -> None:
     bounded.read(path, bounded.ask_server, os.fspath(path))
 
 
+def name_pattern(pattern: str) -> str:
+    """Return the subject of a call that expands a pattern of glob(7), whose matches may be on any file system."""
+    return f"the pattern {pattern}" if any(each in pattern for each in "*?[") else pattern
+
+
+def read_regular(path: os.PathLike[str] | str) -> bytes:
+    """Return the content of a file; as `open_regular`."""
+    with open_regular(path) as file:
+        return file.read()
+
+
 def stat(path: os.PathLike[str] | str) -> os.stat_result:
     """Return the status of a file, or raise an OSError."""
     return bounded.read(path, os.stat, path)

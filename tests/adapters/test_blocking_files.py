@@ -14,6 +14,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 
+import psutil
 import pytest
 from support.plain_servers import Probing, command
 from support.waiting import wait_until
@@ -24,9 +25,14 @@ from quaestor_actors.adapters.machine.file_watch import FileWatch, signature_of
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.start_needs import lacking
 from quaestor_actors.adapters.output.member_output import last_lines, last_words
+from quaestor_actors.adapters.output.output_file import move_output
 from quaestor_actors.adapters.output.own_output import without_blocking
+from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
+from quaestor_actors.adapters.output.write_times import WriteTimes
+from quaestor_actors.adapters.records import alert_file
 from quaestor_actors.adapters.records.event_log import ClusterEvents
 from quaestor_actors.adapters.records.history import History
+from quaestor_actors.adapters.records.job_file import JobFile
 from quaestor_actors.core.agent.launch import launch_spec
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.event import Event, EventKind
@@ -40,7 +46,8 @@ from quaestor_actors.files.secret_file import UNCHECKED, load_secret
 
 
 @pytest.fixture(autouse=True)
-def _impatient():
+def _impatient(monkeypatch):
+    monkeypatch.setattr(bounded, "is_on_root_disk", lambda _: False)
     bounded.set_patience(0.2)
     yield
     # Its timeouts would make the next tests impatient.
@@ -79,12 +86,28 @@ def spawn(spec: AgentSpec, log: Path):
     return processes.spawn(launch_spec(spec, 1), member="test Web/1 1 0", port=None, environment={}, log_path=log)
 
 
-def test__log_that_is_a_pipe__fails_the_start_by_name_and_blocks_no_reader(tmp_path):
+def test__log_that_is_a_pipe__fails_the_start_by_name_and_blocks_no_reader(tmp_path, monkeypatch):
+    monkeypatch.undo()
     os.mkfifo(log := tmp_path / "Web-1.log")
     os.mkfifo(tmp_path / "Web.events")
     with pytest.raises(SpawnError, match=f"{log}; .* nor a pipe without a reader"):
         spawn(AgentSpec(agent_type="Web", executable="/bin/true"), log)
     assert (last_words(log, since=0), last_lines(log, 5), ClusterEvents(tmp_path).added()) == ("", [], [])
+    assert not bounded.has_late_calls()
+
+
+def test__pipes_in_place_of_the_other_files_in_the_log_directory__block_nothing(tmp_path, monkeypatch):
+    monkeypatch.undo()
+    for name in (".Web-1.log.times", "Web-1.log.new", "Job.runs", "alerts.json", "1.json", "Web-2.log"):
+        os.mkfifo(tmp_path / name)
+    (log := tmp_path / "Web-1.log").write_text("output\n")
+    WriteTimes(log).note(log.stat())
+    with pytest.raises(LogRotationError):
+        rotate(log, max_bytes=1, files=1)
+    with log.open() as removed, pytest.raises(OSError, match="No such device"):
+        move_output(removed.fileno(), tmp_path / "Web-2.log")
+    assert (JobFile(tmp_path, "Job").load().runs, alert_file.load(tmp_path).letters) == ((), {})
+    assert History(tmp_path).read().entries == ()
     assert not bounded.has_late_calls()
 
 
@@ -94,9 +117,11 @@ def test__program_that_cannot_be_opened__is_named_and_does_not_start_later(tmp_p
     program.chmod(0o700)
     spec = AgentSpec(agent_type="Web", executable=str(program), **keys)
     with leased(program):
+        before = set(psutil.Process().children())
         with pytest.raises(SpawnError, match=f"^{program} does not answer$"):
             spawn(spec, tmp_path / "log")
         assert lacking(spec) == f"{program} does not answer"
+        wait_until(lambda: set(psutil.Process().children()) <= before, timeout_s=30, what="the process to end")
     wait_until(lambda: not lacking(spec))
     assert not (tmp_path / "started").exists()
 

@@ -15,7 +15,8 @@ from quaestor_actors.files.bounded import UnresponsiveError
 
 
 @pytest.fixture(autouse=True)
-def _impatient():
+def _impatient(monkeypatch):
+    monkeypatch.setattr(bounded, "is_on_root_disk", lambda _: False)
     bounded.set_patience(0.05)
     yield
     # Its timeouts would make the next tests impatient.

@@ -189,9 +189,36 @@ def configure_with_api(cluster: Cluster) -> int:
     return port
 
 
+@pytest.mark.skipif(not shutil.which("bindfs"), reason="needs bindfs")
+def test__dead_mount_with_everything_on_it_is_unmounted__the_cluster_recovers(cluster, mounts, share):
+    mounted = cluster.directory / "log"
+    mounted.mkdir()
+    port = configure_with_api(cluster)
+    with subprocess.Popen([*mounts.prefix, "bindfs", "-f", share, mounted]) as server:
+        try:
+            wait_until(lambda: str(mounted) in Path(f"/proc/{server.pid}/mountinfo").read_text(), what="the mount")
+            cluster.prefix = (*mounts.prefix, "env", "-C", str(mounted))
+            cluster.launch()
+            cluster.prefix = mounts.prefix
+            server.send_signal(signal.SIGSTOP)
+            wait_until(lambda: "does not answer; members are kept" in cluster.output)
+            mounts.detach(mounted)
+            assert cluster.run("scale", "Shop", "2").returncode == 0
+            pid = members(cluster)["Shop/2"]["pid"]
+            wait_until(lambda: f"started as {pid}" in cluster.run("logs", "Shop/2").stdout, what="the output")
+            wait_until(lambda: "files can be written again" in cluster.output)
+            assert cluster.run("run-now", "Job").returncode == 0
+            assert get(port, "/v1/events")[0] == 200
+            assert_no_actor_was_replaced(cluster)
+        finally:
+            server.kill()
+
+
 def test__log_directory_hangs_beyond_sigkill__members_are_kept_and_down_works(cluster, mounts):
     port = configure_with_api(cluster)
     cluster.launch()
+    # A mount that appears in the middle of a write would be noticed too late. A dead one has been there before.
+    wait_until(lambda: cluster.status()["change"]["result"] == "good" and "api on" in cluster.output)
     mounts.hang(cluster.directory / "log", is_killable=False)
     assert_works_without_logs(cluster, port)
     assert_down_works(cluster)

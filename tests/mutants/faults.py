@@ -15,6 +15,7 @@ from mutants.faults_of_founding import FAULTS_OF_FOUNDING
 from mutants.faults_of_guards import FAULTS_OF_GUARDS
 from mutants.faults_of_histories import FAULTS_OF_HISTORIES
 from mutants.faults_of_hosts import FAULTS_OF_HOSTS
+from mutants.faults_of_hung_paths import FAULTS_OF_HUNG_PATHS
 from mutants.faults_of_jobs import FAULTS_OF_JOBS
 from mutants.faults_of_logs import FAULTS_OF_LOGS
 from mutants.faults_of_members import FAULTS_OF_MEMBERS
@@ -38,6 +39,7 @@ from mutants.faults_of_xds_resources import FAULTS_OF_XDS_RESOURCES
 FAULTS = (
     *FAULTS_OF_MEMBERS,
     *FAULTS_OF_LOGS,
+    *FAULTS_OF_HUNG_PATHS,
     *FAULTS_OF_SUPERVISION,
     *FAULTS_OF_THE_REGISTRY,
     *FAULTS_OF_THE_CONFIGURATION,

@@ -9,7 +9,7 @@ from contextlib import suppress
 from itertools import chain
 from pathlib import Path
 
-from quaestor_actors.files import bounded
+from quaestor_actors.files import bounded, paths
 from quaestor_actors.files.bounded import UnresponsiveError
 
 Signature = tuple[str, int, int, int, int, int] | None
@@ -72,7 +72,7 @@ class FileWatch:
         matches = {pattern: self._matches.get(pattern, ()) for pattern in patterns}
         for pattern in patterns:
             with suppress(UnresponsiveError):
-                matches[pattern] = bounded.read(pattern, _find_matches, pattern)
+                matches[pattern] = bounded.read(paths.name_pattern(pattern), _find_matches, pattern)
         self._matches = matches
         return tuple(map(signature_of, self._paths)), frozenset(chain.from_iterable(matches.values()))
 

@@ -40,7 +40,17 @@ IN_MEMORY = "log in memory"
 """The file could not be opened when the member started."""
 _UNTIL_WRITABLE = "until the member is restarted, its output waits in memory, and is moved there as soon as possible"
 _TEMPORARY = frozenset(
-    {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO, errno.ESTALE, errno.ENOENT, errno.ETIMEDOUT, errno.ENOTCONN}
+    {
+        errno.ENOSPC,
+        errno.EDQUOT,
+        errno.EROFS,
+        errno.EIO,
+        errno.ESTALE,
+        errno.ENOENT,
+        errno.ETIMEDOUT,
+        errno.ENOTCONN,
+        errno.EAGAIN,
+    }
 )
 """Errors that may pass: the disk is full, broken or does not answer, or a user has removed the folder."""
 _MOST_HELD = 10_000_000
@@ -62,9 +72,7 @@ def open_output(path: Path) -> int:
 
 
 def _open_to_append(path: Path) -> int:
-    # Without O_NONBLOCK, opening a pipe would wait for a reader.
-    flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
-    descriptor = os.open(path, flags, rotation.PRIVATE)
+    descriptor = os.open(path, rotation.WRITE | os.O_APPEND | os.O_CREAT, rotation.PRIVATE)
     os.set_blocking(descriptor, True)
     return descriptor
 
@@ -110,8 +118,7 @@ class OutputFile:
         self._same_checks = 0
         """How many checks in a row have found nothing new."""
         self._times = WriteTimes(path, found)
-        self._in_use = threading.Lock()
-        """Held while a check runs, which may be long after its caller has gone on."""
+        self._closing = threading.Lock()
         self._is_closed = False
         self._removed: int | None = None
         """The descriptor of the file that has no name."""
@@ -127,8 +134,8 @@ class OutputFile:
             LogRotationError: the output cannot be moved; the next check tries again.
         """
         try:
-            return bounded.write(self._path, self._look_unless_closed)
-        except UnresponsiveError as error:
+            return bounded.write(self._path, self._look)
+        except OSError as error:
             self._is_named_now = False
             self._limit_memory()
             raise LogRotationError(self._path, error.strerror or "") from error
@@ -140,27 +147,27 @@ class OutputFile:
             if _is_in_memory(link.readlink(), self._path) and link.stat().st_size > _MOST_HELD:
                 os.truncate(link, 0)
 
-    def _look_unless_closed(self) -> Mishap | None:
-        try:
-            with self._in_use:
-                return None if self._is_closed else self._look()
-        finally:
-            if self._is_closed:
-                self.close()
-
     def _look(self) -> Mishap | None:
+        # A late check outlasts its caller, which may close the file meanwhile.
+        with self._closing:
+            removed = None if self._removed is None else os.dup(self._removed)
         try:
-            if self._removed is not None:
-                move_output(self._removed, self._path, self._size)
+            if removed is not None:
+                move_output(removed, self._path, self._size)
                 self._size = 0
                 self._times.note(self._path.stat())
                 return None
             self._is_named_now = self._is_named()
             return None if self._is_named_now else self._restore()
         except OSError as error:
-            if self._removed is not None and os.fstat(self._removed).st_size > _MOST_HELD:
-                os.ftruncate(self._removed, 0)
+            if removed is not None and os.fstat(removed).st_size > _MOST_HELD:
+                os.ftruncate(removed, 0)
             raise LogRotationError(self._path, error.strerror or str(error)) from error
+        finally:
+            if removed is not None:
+                os.close(removed)
+            if self._is_closed:
+                self.close()
 
     @property
     def held(self) -> Path | None:
@@ -201,14 +208,13 @@ class OutputFile:
         return True
 
     def close(self) -> None:
-        """Close the file; while a check still uses it, at the end of that check."""
+        """Close the file."""
         self._is_closed = True
-        if self._in_use.acquire(blocking=False):
+        with self._closing:
             removed, self._removed = self._removed, None
-            self._in_use.release()
-            if removed is not None:
-                # Closing waits for a file server, too.
-                bounded.Call(os.close, removed).wait(bounded.patience_s())
+        if removed is not None:
+            # Closing waits for a file server, too.
+            bounded.Call(os.close, removed).wait(bounded.patience_s())
 
     def _is_named(self) -> bool:
         try:
@@ -262,7 +268,11 @@ class OutputFile:
         for number in _OUTPUTS:
             link = f"/proc/{self._process.pid}/fd/{number}"
             try:
-                name, status = Path(os.readlink(link)), os.stat(link)  # noqa: PTH115, PTH116 - the link may lead nowhere
+                name = Path(os.readlink(link))  # noqa: PTH115 - the link may lead nowhere
+                if not _is_in_memory(name, self._path) and not mounts.is_beside(self._process.pid, number, self._path):
+                    # The program has redirected it, or its file system was unmounted. That may not answer.
+                    continue
+                status = os.stat(link)  # noqa: PTH116 - likewise
                 if not stat.S_ISREG(status.st_mode) or not self._is_ours(name, status):
                     continue
                 written = os.open(link, os.O_RDWR | os.O_CLOEXEC)
@@ -316,7 +326,7 @@ def move_output(removed: int, path: Path, start: int = 0) -> None:
     """Move the content of a file without a name, from `start` on, to the file that has its name now."""
     if os.fstat(removed).st_size == 0:
         return
-    target = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, rotation.PRIVATE)
+    target = os.open(path, rotation.WRITE | os.O_CREAT, rotation.PRIVATE)
     try:
         end = os.lseek(target, 0, os.SEEK_END)
         try:
@@ -333,7 +343,7 @@ def move_output(removed: int, path: Path, start: int = 0) -> None:
 def _name_again(renamed: int, name: Path, path: Path) -> None:
     """Give a renamed file its former name back, empty, and leave a copy of its content under the new name."""
     kept = name.with_name(f"{name.name}.new")
-    flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC
+    flags = rotation.WRITE | os.O_CREAT | os.O_TRUNC
     target = os.open(kept, flags, rotation.PRIVATE)
     try:
         copied = rotation.copy_content(renamed, target)

@@ -15,6 +15,8 @@ from quaestor_actors.files import paths
 from quaestor_actors.files.bounded import NO_ANSWER
 
 PRIVATE = 0o600
+WRITE = os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+"""The flags to open a file in the log directory. It follows no link, and a pipe of that name does not block it."""
 _LEAST_KEPT = 1_000_000
 """At least so many bytes of each rotated file are kept, however small the limit is."""
 _PASSES = 16
@@ -93,7 +95,7 @@ def _move_content(path: Path, source: int, files: int, *, most: int) -> None:
     """Copy the last `most` bytes of the file to `NAME.1`, with all output that comes until this returns."""
     unfinished = path.with_name(f"{path.name}.new")
     _make_room(path, files)
-    copy = os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC, PRIVATE)
+    copy = os.open(unfinished, WRITE | os.O_CREAT | os.O_TRUNC, PRIVATE)
     try:
         try:
             copied = copy_content(source, copy, max(0, os.fstat(source).st_size - most))

@@ -21,7 +21,7 @@ from math import inf
 from pathlib import Path
 
 from quaestor_actors.adapters.machine.boot_clock import boot_clock, boot_id
-from quaestor_actors.adapters.output.rotation import PRIVATE, numbered
+from quaestor_actors.adapters.output.rotation import PRIVATE, WRITE, numbered
 from quaestor_actors.files import bounded, paths
 from quaestor_actors.files.bounded import UnresponsiveError
 
@@ -117,8 +117,7 @@ def read_source(notes: Path) -> Source | None:
 def read_notes(notes: Path) -> tuple[Source, Marks] | None:
     """Return all that is in a file of notes; None: there is none, or it cannot be read."""
     try:
-        with paths.open_regular(notes) as file:
-            data = file.read()
+        data = paths.read_regular(notes)
     except OSError:
         return None
     source, count = _source_in(data), (len(data) - _HEADER.size) // _MARK.size
@@ -319,7 +318,7 @@ class WriteTimes:
         self._count = len(marks.times)
 
     def _write(self, data: bytes, offset: int) -> None:
-        file = os.open(self._path, os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
+        file = os.open(self._path, WRITE)
         try:
             _write_whole(file, data, offset)
         finally:
@@ -340,7 +339,7 @@ def _status(path: Path) -> os.stat_result | None:
 def _replace(path: Path, data: bytes) -> None:
     """Write a file whole or not at all."""
     unfinished = path.with_name(f"{path.name}.new")
-    file = os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC, PRIVATE)
+    file = os.open(unfinished, WRITE | os.O_CREAT | os.O_TRUNC, PRIVATE)
     try:
         _write_whole(file, data, 0)
     except OSError:

@@ -14,7 +14,7 @@ from quaestor_actors.core.alerts.incidents import Incident
 from quaestor_actors.core.alerts.message import Message
 from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files import bounded
+from quaestor_actors.files import bounded, paths
 
 NAME = "alerts.json"
 """In the cluster's log directory."""
@@ -41,7 +41,7 @@ def load(directory: Path) -> Remembered:
     """
     path = directory / NAME
     try:
-        document = json.loads(bounded.read(path, path.read_text, "utf-8"))
+        document = json.loads(bounded.read(path, paths.read_regular, path).decode())
         if document["version"] != VERSION:
             return Remembered()
         receivers = document["receivers"]

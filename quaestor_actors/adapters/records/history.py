@@ -19,7 +19,8 @@ from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.operator.change import Canary
 from quaestor_actors.core.operator.history import Entry, Past, Result
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files import bounded
+from quaestor_actors.files import bounded, paths
+from quaestor_actors.files.bounded import UnresponsiveError
 
 NAME = "history"
 """The folder in the cluster's log directory."""
@@ -50,7 +51,7 @@ class History:
     def read(self) -> Past:
         """Return all entries that can be read."""
         try:
-            found, unreadable = bounded.read(self._folder, self._read_files)
+            found, unreadable = self._read_files()
         except OSError as error:
             found, unreadable = {}, [f"{self._folder}: {error.strerror}"]
         found = found | self._unwritten_beside(found)
@@ -63,9 +64,14 @@ class History:
     def _read_files(self) -> tuple[dict[int, Entry], list[str]]:
         found: dict[int, Entry] = {}
         unreadable: list[str] = []
-        for number, path in sorted(self._files().items()):
+        files = bounded.read(self._folder, self._files)
+        self._last = max(self._last, *files, 0)
+        for number, path in sorted(files.items()):
             try:
-                found[number] = _entry_in(path)
+                found[number] = bounded.read(path, _entry_in, path)
+            except UnresponsiveError:
+                # A part of the history would be taken for all of it.
+                raise
             except FileNotFoundError:
                 # The launcher has just removed it.
                 continue
@@ -206,7 +212,7 @@ def _text_of(entry: Entry) -> str:
 
 
 def _entry_in(file: Path) -> Entry:
-    return _entry_of(json.loads(file.read_bytes()))
+    return _entry_of(json.loads(paths.read_regular(file)))
 
 
 def _entry_of(document: Mapping[str, Any]) -> Entry:

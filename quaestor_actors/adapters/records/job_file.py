@@ -6,7 +6,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.job.record import Record, record_in, text_of
-from quaestor_actors.files import bounded
+from quaestor_actors.files import bounded, paths
 
 
 class JobFile:
@@ -24,7 +24,7 @@ class JobFile:
             ValueError: it is damaged, or of another version.
         """
         try:
-            return record_in(bounded.read(self.path, self.path.read_text, "utf-8"))
+            return record_in(bounded.read(self.path, paths.read_regular, self.path).decode())
         except (FileNotFoundError, NotADirectoryError):
             return Record()
 

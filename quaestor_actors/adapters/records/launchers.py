@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.files import bounded
+from quaestor_actors.files import bounded, paths
 from quaestor_actors.files.folder_names import stable_name
 
 BALANCER_ALONE = re.compile(r"loadbalancer-[0-9]+")
@@ -104,6 +104,6 @@ def _running(environ: Mapping[str, str]) -> Iterator[tuple[Path, Path | None]]:
 
 def _is_same(one: Path, other: Path) -> bool:
     try:
-        return bounded.read(one, one.samefile, other)
+        return os.path.samestat(paths.stat(one), paths.stat(other))
     except OSError:
         return False

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
-from quaestor_actors.files import bounded
+from quaestor_actors.files import bounded, paths
 
 FOLDER = "usage"
 """In the cluster's log directory."""
@@ -65,7 +65,7 @@ def _read_all(directory: Path, beginning: bytes) -> list[tuple[float, Sample] | 
 def _sample_in(path: Path, beginning: bytes) -> tuple[float, Sample] | None:
     """Return the time of a step, and the line that begins so; None: it has none, or a power cut has damaged it."""
     try:
-        content = path.read_bytes()
+        content = paths.read_regular(path)
         start = content.index(beginning) + 1
         _, cpu_percent, memory_bytes, load = json.loads(content[start : content.index(b"\n", start)])
         return float(content[: content.index(b"\n")]), (cpu_percent, memory_bytes, load)

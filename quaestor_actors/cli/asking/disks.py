@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
-from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.machine.disk_faults import faults_of
-from quaestor_actors.adapters.records.runtime_directory import logs_of
+from quaestor_actors.cli.asking.records import logs_in
 from quaestor_actors.core.operator.remedies import DISK_REMEDY
 from quaestor_actors.files.bounded import UnresponsiveError
 
@@ -20,9 +18,8 @@ def disk_lines(directory: Path) -> tuple[str, ...]:
 
 def find_disk_errors(directory: Path) -> list[str]:
     """Return why the runtime directory or the log directory of a cluster cannot be written."""
-    logs = logs_of(os.environ, directory)
     try:
-        remote_disks.require_answer(logs)
+        logs = logs_in(directory)
     except UnresponsiveError as error:
         return [*faults_of((directory,)), str(error)]
     return faults_of((directory, logs))

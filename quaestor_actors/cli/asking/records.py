@@ -15,6 +15,7 @@ from quaestor_actors.adapters.records.launchers import BALANCER_ALONE
 from quaestor_actors.cli.asking.host_records import HostRecords
 from quaestor_actors.core.hosts.near_names import listed
 from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.system.network.running_clusters import find_own_cluster, owner_of, record_of
 
 POLL_S = 0.25
@@ -57,6 +58,9 @@ def logs_in(directory: Path) -> Path:
         UnresponsiveError: it does not answer.
     """
     logs = runtime_directory.logs_of(os.environ, directory)
+    is_noted = (directory / runtime_directory.UNRESPONSIVE_LOGS_NAME).exists()
+    if is_noted and runtime_directory.launcher_of(directory) is not None:
+        raise UnresponsiveError(logs)
     remote_disks.require_answer(logs)
     return logs
 

@@ -17,6 +17,7 @@ import click
 
 from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine import remote_disks
+from quaestor_actors.adapters.output import rotation
 from quaestor_actors.adapters.output.output_file import move_output, open_in_memory
 from quaestor_actors.adapters.output.own_output import without_blocking
 from quaestor_actors.adapters.records import runtime_directory
@@ -129,7 +130,7 @@ def _write_to(log: int) -> None:
 def _rotate(path: Path) -> None:
     # Copied and emptied, not renamed: other processes of the cluster have the same file open, and may still write.
     former = path.with_name(f"{LOG_NAME}.1")
-    copy = os.open(former, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
+    copy = os.open(former, rotation.WRITE | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(copy, "wb") as target, path.open("rb") as source:
         shutil.copyfileobj(source, target)
     os.truncate(path, 0)
@@ -139,9 +140,7 @@ def _opened(path: Path) -> int:
     try:
         if path.exists() and path.stat().st_size > LONGEST_LOG:
             path.replace(path.with_name(f"{LOG_NAME}.1"))
-        return os.open(
-            path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600
-        )
+        return os.open(path, rotation.WRITE | os.O_CREAT | os.O_APPEND, 0o600)
     except OSError as error:
         raise OperationError(f"cannot write the log {path}: {error.strerror}") from error
 

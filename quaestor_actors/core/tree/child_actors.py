@@ -615,7 +615,8 @@ def _one_ended(state: SupervisorState, child: Child, now: float, *, has_lost_pro
     if has_lost_process and child.state is not ActorState.CRASHED:
         return _create(state, [child], LOST_PROCESS, now)
     has_given_reason = child.finished or child.state is ActorState.CRASHED
-    reason = child.reason if has_given_reason else "its process ended unexpectedly"
+    how = "it did not answer, and was killed" if child.is_killed else "its process ended unexpectedly"
+    reason = child.reason if has_given_reason else how
     if child.spec.restart_rule is not None:
         return _follow_own_rule(state, child, reason, now)
     return _restart(state, child, reason, now)

@@ -12,6 +12,7 @@ from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE,
 from quaestor_actors.core.operator import plan
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import OperationError
+from quaestor_actors.files import bounded
 from quaestor_actors.files.folder_names import links_in
 from quaestor_actors.system.guardian.changes import Wish
 from quaestor_actors.system.guardian.configuration_source import Source, SourceWatch
@@ -71,7 +72,8 @@ class AskedChanges:
         if self._source is None:
             raise OperationError("this cluster was started from Python, and has no configuration files")
         request = wanted.request
-        files = _placed(request.files, self._source.files)
+        own = self._source.files
+        files = bounded.read(own[0], _placed, request.files, own) if request.files else {}
         if files:
             folder = self._source.files[0].parent
             contents = {str(file): content for file, content in files.items()}
@@ -95,7 +97,7 @@ class AskedChanges:
                 refusal = _misfit(reading.files, spec.origin)
             if not refusal and not reading.wanted.request.only_plans and reading.files:
                 try:
-                    configuration_files.write(reading.files)
+                    bounded.write(next(iter(reading.files)).parent, configuration_files.write, reading.files)
                 except OperationError as error:
                     refusal = str(error)
             yield Asked(wanted=reading.wanted, wish=reading.wish, spec=None if refusal else spec, refusal=refusal or "")

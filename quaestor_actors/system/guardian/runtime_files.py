@@ -18,6 +18,7 @@ from quaestor_actors.adapters.records.runtime_directory import (
     ADMIN_PID_NAME,
     LOCK_NAME,
     SYSTEM_NAME,
+    UNRESPONSIVE_LOGS_NAME,
     LauncherLock,
     SystemRecord,
     system_text,
@@ -140,6 +141,10 @@ class RuntimeFiles:
         for fault in self._disk_faults:
             if fault not in before:
                 self._say(f"{fault}; members are kept, but their output and events may be lost or come later")
+        if self._logs is not None and str(UnresponsiveError(self._logs)) in self._disk_faults:
+            self.add(UNRESPONSIVE_LOGS_NAME, b"")
+        else:
+            self.remove(UNRESPONSIVE_LOGS_NAME)
         if before and not self._disk_faults:
             self._say("the cluster's files can be written again")
 
