@@ -26,15 +26,15 @@ FAULTS_OF_FORMER_CONFIGURATIONS = (
     Fault(
         name="former configurations: a file that cannot be read loses its number",
         file="adapters/records/history.py",
-        old="max(self._last, *files, 0) + 1",
+        old="max(self._last, last) + 1",
         new="self._last + 1",
         tests=_FILES,
     ),
     Fault(
         name="former configurations: what a full disk refused is forgotten",
         file="adapters/records/history.py",
-        old="found |= self._unwritten",
-        new="found |= {}",
+        old="found = found | self._unwritten_beside(found)",
+        new="pass",
         tests=_FILES,
     ),
     Fault(
@@ -61,14 +61,14 @@ FAULTS_OF_FORMER_CONFIGURATIONS = (
     Fault(
         name="former configurations: a release that was removed is looked for",
         file="files/folder_names.py",
-        old="link: target if os.path.isdir(target) else os.path.realpath(link)",
+        old="link: target if paths.is_folder(target) else paths.real(link)",
         new="link: target",
         tests=_AGAIN,
     ),
     Fault(
         name="former configurations: members start in the present release",
         file="adapters/members/launching.py",
-        old="    spec = in_its_release(spec)\n",
+        old="        spec = in_its_release(spec)\n",
         new="",
         tests=_AGAIN,
     ),

@@ -239,8 +239,8 @@ FAULTS_OF_GUARDS = (
     Fault(
         name="files: others may read the launcher's log",
         file="cli/commands/detach.py",
-        old="os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)",
-        new="os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW, 0o644)",
+        old="os.O_APPEND, 0o600)",
+        new="os.O_APPEND, 0o644)",
         tests=("tests/cli/test_detaching.py",),
     ),
 )

@@ -18,8 +18,8 @@ FAULTS_OF_LOGS = (
     Fault(
         name="logs: output that was moved out of a removed file stays there, too",
         file="adapters/output/output_file.py",
-        old="        os.ftruncate(removed, 0)\n",
-        new="",
+        old="            raise\n        os.ftruncate(removed, 0)\n",
+        new="            raise\n",
         tests=_FILES,
     ),
     Fault(

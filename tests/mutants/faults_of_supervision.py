@@ -298,9 +298,8 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="actors: hanging actor is not killed again",
         file="core/tree/child_actors.py",
-        old="        else:\n"
-        "            changed.append(replace(child, missed_deadline=None, deadline=now + EXIT_DEADLINE_S))\n",
-        new="        else:\n            changed.append(replace(child, missed_deadline=None, deadline=None))\n",
+        old="is_killed=True, deadline=now + EXIT_DEADLINE_S))",
+        new="is_killed=True, deadline=None))",
         tests=_TREE,
     ),
     Fault(
