@@ -14,6 +14,7 @@ from quaestor_actors.config.checks.private_file import Need, read_private_file
 from quaestor_actors.config.files import report_stand_in
 from quaestor_actors.config.yaml.report import Place
 from quaestor_actors.config.yaml.text import LINE_BREAK, place_at, text_in
+from quaestor_actors.core.operator.secrets import is_rest_of_key
 from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.folder_names import followed
 from quaestor_actors.files.paths import absolute, require_answer
@@ -113,7 +114,9 @@ def _variables_in(content: bytes, report: Report) -> dict[str, str]:
         if binding.error or name is None or value is None or not _NAME.fullmatch(name):
             report.fault(place, "expected NAME=VALUE; close every quote, and put a value of several lines in quotes")
             continue
-        if name in first_lines:
+        if is_rest_of_key(name, value):
+            report.warn(place, "looks like the end of a key in base64; write the key in one line, or in quotes")
+        elif name in first_lines:
             report.warn(place.named(name), f"is already in line {first_lines[name]}; this value counts")
         if _REFERENCE.search(value) and not _SINGLE_QUOTED.match(written):
             report.warn(place.named(name), "${...} is not replaced; write the value, or put it in single quotes")

@@ -14,7 +14,7 @@ from quaestor_actors.config.keys.messages import name_hint
 from quaestor_actors.config.keys.models import MailKeys, NotifyKeys, WebhookKeys
 from quaestor_actors.config.keys.plain_data import plain_data
 from quaestor_actors.config.keys.sections import read_entries, read_section
-from quaestor_actors.core.alerts.placeholders import NAMES, secrets_in, secrets_named, texts_in
+from quaestor_actors.core.alerts.placeholders import NAMES, secrets_in, secrets_named, texts_in, without_placeholders
 from quaestor_actors.core.operator.secrets import masked
 from quaestor_actors.core.spec import IncidentKind, MailSpec, ReceiverSpec, WebhookSpec
 from quaestor_actors.files.paths import absolute
@@ -115,7 +115,7 @@ def _webhook(section: Section[NotifyKeys], report: Report) -> WebhookSpec | None
         for text in texts_in(value):
             if problem := _problem_in(text):
                 report.fault(inner.place_of(key), problem)
-            elif masked(text) != text or _TOKEN.search(text):
+            elif masked(bare := without_placeholders(text)) != bare or _TOKEN.search(bare):
                 report.warn(
                     inner.place_of(key), "has a secret; write it into secretsFile, and {secret:NAME} in its place"
                 )

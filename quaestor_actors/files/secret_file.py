@@ -13,11 +13,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import Flag, auto
 from functools import lru_cache
+from pathlib import Path
 from typing import Final
 
 from quaestor_actors.files import bounded
 
 _log = logging.getLogger(__name__)
+
+_MAX_LINKS: Final = 40
+"""Linux follows no more; see path_resolution(7)."""
 
 
 class Flaw(Flag):
@@ -101,7 +105,7 @@ def _check_and_read(name: str, rules: Rules, max_bytes: int) -> SecretFile:
         status = os.fstat(handle)
         flaws: dict[Flaw, str] = {}
         if stat.S_ISLNK(status.st_mode):
-            flaws |= _find_link_flaws(name, status)
+            flaws |= _find_link_flaws(name)
             _refuse(flaws, rules)
             link, handle = handle, os.open(name, os.O_PATH)
             os.close(link)
@@ -136,11 +140,18 @@ def _warn_once(warning: str) -> None:
     _log.warning("%s", warning)
 
 
-def _find_link_flaws(name: str, link: os.stat_result) -> Iterator[tuple[Flaw, str]]:
-    if link.st_uid in {0, os.geteuid()}:
-        yield Flaw.LINK, f"{name} is a link; name the file itself"
-    else:
-        yield Flaw.FOREIGN_LINK, f"{name} is a link that belongs to another user; name the file itself"
+def _find_link_flaws(name: str) -> Iterator[tuple[Flaw, str]]:
+    """Yield the flaws of a link, and of each link to which it leads."""
+    link = Path(name)
+    for _ in range(_MAX_LINKS):
+        if not link.is_symlink():
+            return
+        if link.lstat().st_uid in {0, os.geteuid()}:
+            yield Flaw.LINK, f"{name} is a link; name the file itself"
+        else:
+            which = f"{name} is a link" if link == Path(name) else f"{name} leads to the link {link}"
+            yield Flaw.FOREIGN_LINK, f"{which} that belongs to another user; name the file itself"
+        link = link.parent / link.readlink()
 
 
 def _find_file_flaws(name: str, status: os.stat_result, rules: Rules) -> Iterator[tuple[Flaw, str]]:

@@ -76,6 +76,8 @@ def test__file_or_link_of_another_user__is_never_used_in_silence(file: Path, tmp
     (tmp_path / "link").symlink_to(file)
     os.lchown(tmp_path / "link", OTHER, OTHER)
     assert judge(tmp_path / "link") == "RRRwwww"
+    (tmp_path / "own").symlink_to("link")
+    assert judge(tmp_path / "own") == "RRRwwww"
     os.chown(file, OTHER, OTHER)
     assert judge(file) == "RRRRwww"
 

@@ -44,7 +44,9 @@ def sent(folder: Path, name: str, found: Message) -> Any:
         secrets.touch(mode=0o600)
         secrets.write_text(f"{name} {KEY if name == 'pagerduty' else server.url}\n")
         (folder / CLUSTER_FILE).write_text(re.sub(r"https://\S+", server.url, example))
-        (receiver,) = load_cluster(folder, environ={}).spec.notify
+        loaded = load_cluster(folder, environ={})
+        assert not loaded.warnings
+        (receiver,) = loaded.spec.notify
         assert sending._send(receiver, found) == Outcome()
     return server.documents[0]
 

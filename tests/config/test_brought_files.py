@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster
 from quaestor_actors.config.difference import difference
 from quaestor_actors.core.agent.launch import fingerprints
+from quaestor_actors.core.operator.differences import described, differences
 from quaestor_actors.core.operator.plan import diff
 from quaestor_actors.core.spec import JobSpec, MissedRuns
 from quaestor_actors.errors import ConfigError
@@ -239,6 +240,14 @@ def test__faults_and_warnings_in_a_file__have_their_places_and_show_no_text(tmp_
     warnings = load(tmp_path, WITH_FILE, {"a.env": f"A={VALUE}\nA=${{B}}{VALUE}\n"}).warnings
     assert [each.split(": ")[1] for each in warnings] == ["A", "A"]
     assert VALUE not in str((found, warnings))
+
+
+def test__key_in_base64_on_two_lines__is_a_warning_and_its_end_is_no_name(tmp_path):
+    before = load(tmp_path, WITH_FILE, {"a.env": "A=1"})
+    after = load(tmp_path, WITH_FILE, {"a.env": f"A={'Qm7x' * 16}\nZq2k9XbT7mPw==\n"})
+    (warning,) = after.warnings
+    assert "a.env:2:1: looks like the end of a key in base64" in warning
+    assert described(differences(before.spec.agents[0], after.spec.agents[0])) == "envFile: A changed, *** added"
 
 
 def test__file_that_others_can_read__is_a_fault_with_the_command_that_helps(tmp_path):

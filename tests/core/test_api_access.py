@@ -28,6 +28,11 @@ NO_NAMES = ("//", ";", "--", "-Pay", "!Pay", "*", "Pay*", "Pay/1", "Pay,", "Pay#
 LIMITED = token_of("web-team", SECRET, Permission.OPERATE, ["Worker", "Prices"])
 
 
+@pytest.mark.parametrize("sign", ["\f", "\u2028", "\x85"])
+def test__comment__lasts_to_the_end_of_its_line(sign: str) -> None:
+    assert not tokens_in(f"# retired:{sign}old operate {SECRET}\n".encode())
+
+
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n"])
 def test__file__is_read_as_people_save_it(encoding: str, line_end: str) -> None:

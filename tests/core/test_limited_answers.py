@@ -30,6 +30,7 @@ def test__fields_without_a_rule__are_emptied() -> None:
         ("Web/1 and Web-1.log are in Webshop", "Web/1 and Web-1.log are in Webshop"),
         ("Web waits: Web-Admin/1: salary\nof employee 7", f"Web waits: {HIDDEN}"),
         ("agent We gave up: salary", f"agent {HIDDEN}"),
+        ("the cluster 'We' has no member Web/9", "the cluster 'We' has no member Web/9"),
         ("see agent/Pay roll", f"see agent/{HIDDEN}"),
         ("port 80 is taken by pid 7 (payroll)", f"port 80 is taken by {HIDDEN}"),
     ],

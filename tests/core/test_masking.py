@@ -88,6 +88,8 @@ def test__basic_credentials__keep_no_bit_of_the_password(user, password):
         ("host=db password='sun shine' user=shop", "sun shine"),
         ("Server=db;User Id=shop;Password=sun shine;", "sun shine"),
         ("Driver={x};PWD={sun;shine}", "sun;shine"),
+        ("Driver={x};PWD={sun;}}shine};", "sun;}shine"),
+        ("postgres://shop:tulip@garden@db/shop", "garden"),
         ("cache:6380,password=sunshine,ssl=True", "sunshine"),
         ("jdbc:mysql://db/shop?user=shop&password=sunshine", "sunshine"),
         ("-Xmx1g -Ddb.password=sunshine", "sunshine"),
@@ -120,6 +122,9 @@ def test__part_of_a_value__is_masked_alone(value, part):
         (["admin"], "admin is no administrator", "*** is no administrator"),
         (["one\ntwo\nsix"], '"one\\ntwo\\nsix" is one', '"***" is one'),
         (["caf\udce9-au-lait"], "caf\ufffd-au-lait, caf\\udce9-au-lait, caf\udce9-au-lait", "***, ***, ***"),
+        (["Grüße-1"], "Gr??e-1, Gr????e-1, Gr\ufffde-1, Gr\ufffd\ufffde-1", "***, ***, ***, ***"),
+        (["пароль"], "?????? is unreadable", "?????? is unreadable"),
+        (["AccountName=shop;AccountKey=Zs5abcDEF1=="], "AccountName is missing", "AccountName is missing"),
         (["1", "true", ""], "1 is true", "1 is true"),
     ],
 )
@@ -140,10 +145,12 @@ HARMLESS = (
     *("AWS_REGION=eu-central-1", "DB_NAME=shop_production", "X=redis://cache:6379/0", "X=https://example.com/api/v1"),
     *("X=/tmp/tmp7x3k_9qa/data", "CACHE_HOST=cache.k8s.local"),
     *("X=en_US.UTF-8", "X=Europe/Berlin", "AUTH_ENABLED=true", "X=short", "TOKEN="),
+    *("AUTH_MODE=basic", "TOKEN_EXPIRE_MINUTES=300", "TIMEOUT_MS=300000", "X=http://localhost:3000,http://localhost"),
 )
 DOUBTFUL = (
     *("DB_PASSWORD=production", "DB_PASSWORD=admin", "PIN=1234", "SECRET=/var/lib/shop", "X=sunshine", "X=12345678"),
     *("X=/k3J9xQ2mZp/Ab8", "DB_NAME=k3J9xQ2mZp", "X=https://ntfy.test/topic", "X=redis://:sunshine@cache"),
+    *("DB_CONNECTION=shop:sunshine", "AUTH_HEADER=Bearer k3J9xQ2mZp", "X=http://localhost,https://ntfy.test/topic"),
     *(
         "X=/hooks/9f8e7d6c5b4a",
         "DB_USER=shop:sunshine",

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import shutil
 from dataclasses import replace
 from pathlib import Path
 
+from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.operator.change import Canary, Verdict
 from quaestor_actors.core.spec import AgentSpec, ApplyChanges, ClusterSpec, FailedChange
@@ -38,6 +40,41 @@ def shown(changes: Changes) -> tuple[int, str, str]:
     """Return the number of the last configuration, its result, and the canary."""
     assert changes.view is not None
     return changes.view.number, changes.view.result, changes.view.canary
+
+
+def with_password(password: str) -> ClusterSpec:
+    """Return a specification that is applied by hand, and has a secret."""
+    plain = spec("1")
+    origin = replace(plain.origin, secrets={"/srv/a.env": password.encode()}, secrets_digest=password)
+    agents = (replace(plain.agents[0], secrets=(("PASSWORD", password),)),)
+    return replace(plain, agents=agents, origin=origin, apply_changes=ApplyChanges.MANUAL)
+
+
+def launch_with(password: str, logs: Path, runtime: Path) -> Changes:
+    """Return the changes of a launcher that finds a password in the files, and no members."""
+    runtime.mkdir()
+    changes = Changes(logs, lambda _: None, runtime=runtime)
+    running = changes.begin(with_password(password), lambda _: with_password(password), has_members=lambda: False)
+    changes.judge(Verdict(number=1), running)
+    return changes
+
+
+def test__secrets__stay_masked_and_come_back_when_the_runtime_directory_is_removed(tmp_path: Path) -> None:
+    changes = launch_with("tulip", tmp_path, runtime := tmp_path / "run")
+    assert kept_secrets.values_in(runtime) == {"tulip"}
+    shutil.rmtree(runtime)
+    assert kept_secrets.values_in(runtime) == {"tulip"}
+    runtime.mkdir()
+    changes.write_rest()
+    assert kept_secrets.values_in(runtime.rename(tmp_path / "read-anew")) == {"tulip"}
+
+
+def test__secret_from_before_a_boot__is_a_change_when_it_comes_back(tmp_path: Path) -> None:
+    launch_with("tulip", tmp_path, tmp_path / "first-boot")
+    changes = launch_with("rose", tmp_path, runtime := tmp_path / "second-boot")
+    changes.take(with_password("tulip"), with_password("rose"), Wish(by="ann", how="apply"))
+    assert shown(changes) == (2, "on_trial", "")
+    assert kept_secrets.values_in(runtime) == {"tulip", "rose"}
 
 
 def test__canary__goes_on_with_the_next_launcher__until_it_is_promoted(tmp_path: Path) -> None:

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from pathlib import Path
 
 from quaestor_actors.actors.messages.agent import AgentPlan
 from quaestor_actors.actors.messages.prober import ProbePlan, probe_plan_of
 from quaestor_actors.adapters.members import start_needs
+from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.agent import earlier_specs
 from quaestor_actors.core.agent.launch import fingerprints
 from quaestor_actors.core.agent.state import Group, MembersReconfigured
@@ -25,8 +27,9 @@ from quaestor_actors.core.spec import AgentSpec
 class Specifications:
     """The plan of an agent, and what is still needed of earlier ones."""
 
-    def __init__(self, plan: AgentPlan) -> None:
-        """Take the first plan."""
+    def __init__(self, plan: AgentPlan, directory: Path) -> None:
+        """Take the first plan, and the cluster's runtime directory."""
+        self._directory = directory
         self._earlier: earlier_specs.EarlierSpecs = {}
         self._secrets: frozenset[str] = frozenset()
         """The secrets from `envFile` of all plans so far: a process may have any of them."""
@@ -45,7 +48,9 @@ class Specifications:
 
     def masked(self, text: str) -> str:
         """Return the words of a member or its health check without secrets: reasons go on to events and alerts."""
-        return without_values(text, self._secrets) if self._secrets else text
+        # A member may read the file of another agent itself, or get a secret from that agent.
+        secrets = self._secrets | kept_secrets.values_in(self._directory) if text else None
+        return without_values(text, secrets) if secrets else text
 
     def remember(self, members: Mapping[str, Member], spec: AgentSpec) -> None:
         """Remember the specification from which members were started, before another one comes."""

@@ -234,7 +234,7 @@ class AgentSupervisor(CarriedActor):
         return self._plan.spec
 
     def _begin(self, message: StartAgent) -> None:
-        self._specs = Specifications(message.plan)
+        self._specs = Specifications(message.plan, message.state_path.parent.parent)
         agent = self._spec.agent_type
         self._registrations = AgentRegistrations(self, agent)
         self._gate = AgentGate(self, is_open=message.gate_open)

@@ -129,7 +129,7 @@ class Report:
     def where(self, place: Place) -> str:
         """Return a place as the beginning of a message."""
         file = place.file or self.file
-        return f"{file}:{place.line}:{place.column}: {place.path}" if place.line else file
+        return f"{file}:{place.line}:{place.column}: {place.path}".removesuffix(": ") if place.line else file
 
     def warning_lines(self) -> tuple[str, ...]:
         """Return the warnings in file order, without duplicates."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
@@ -62,6 +63,11 @@ def texts_in(template: Any) -> Iterator[str]:
                 yield from texts_in(value)
 
 
+def without_placeholders(text: str) -> str:
+    """Return what a template itself has of a text."""
+    return _ALL.sub("", text)
+
+
 def secrets_named(template: Any) -> tuple[str, ...]:
     """Return the names of the secrets that plain data needs."""
     return tuple(dict.fromkeys(name for text in texts_in(template) for name in _SECRET.findall(text)))
@@ -74,7 +80,7 @@ def secrets_in(content: bytes) -> dict[str, str]:
         ValueError: a line is wrong; the message has its number, and nothing else of it.
     """
     try:
-        lines = content.decode("utf-8-sig").splitlines()
+        lines = io.StringIO(content.decode("utf-8-sig"), newline=None)
     except UnicodeDecodeError as error:
         raise ValueError("not text; save the file as UTF-8") from error
     found: dict[str, str] = {}

@@ -7,6 +7,7 @@ token, and the agents to which it is limited, if it is. A comment may follow.
 from __future__ import annotations
 
 import hmac
+import io
 import json
 import re
 from collections.abc import Callable, Iterable, Sequence
@@ -102,7 +103,8 @@ def _parse_lines(content: bytes) -> dict[int, ApiToken]:
         raise ValueError("not text; save the file as UTF-8") from error
     found: dict[int, ApiToken] = {}
     first_lines: dict[str, int] = {}
-    for number, line in enumerate(text.splitlines(), start=1):
+    # `splitlines` would also end a comment at a form feed, where no editor shows a new line.
+    for number, line in enumerate(io.StringIO(text, newline=None), start=1):
         fields = line.split()
         if not fields or fields[0].startswith("#"):
             continue

@@ -12,7 +12,7 @@ from itertools import groupby
 from typing import Any, Final
 
 from quaestor_actors.core.location import ClientTls, join_address
-from quaestor_actors.core.operator.secrets import MASK, NEW_MASK, masked_change
+from quaestor_actors.core.operator.secrets import MASK, NEW_MASK, is_rest_of_key, masked_change
 from quaestor_actors.core.probe import ProbeSpec
 from quaestor_actors.core.restart import Backoff, Intensity
 from quaestor_actors.core.spec import (
@@ -68,6 +68,12 @@ class _CommandLine(str):
 
 def _secrets(values: Iterable[tuple[str, object]] | Mapping[str, object]) -> dict[str, _Secret]:
     return {name: _Secret(value) for name, value in dict(values).items()}
+
+
+def _file_variables(variables: Iterable[tuple[str, str]]) -> dict[str, _Secret]:
+    named = [(name, value) for name, value in variables if not is_rest_of_key(name, value)]
+    rests = tuple(sorted({*variables} - {*named}))
+    return _secrets([*named, *([(MASK, rests)] if rests else [])])
 
 
 def _limits(limits: Iterable[tuple[str, int]]) -> dict[str, str | int]:
@@ -202,7 +208,7 @@ KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
         "memory_limit_bytes": ("memoryLimitMegabytes", _megabytes),
         "cpu_limit": "cpuLimit",
         "release": "release",
-        "secrets": ("envFile", _secrets),
+        "secrets": ("envFile", _file_variables),
         "missing_env_file": "missing envFile",
         "job": "",
     },

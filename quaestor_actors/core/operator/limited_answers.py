@@ -246,6 +246,9 @@ def _each(rule: Rule) -> Rule:
 
 @lru_cache(maxsize=4)
 def _compile_names(names: frozenset[str]) -> re.Pattern[str]:
-    """Return a pattern for names as whole words. The longest wins, so `Web` is not found in `Web-Admin`."""
+    """Return a pattern for names as whole words. The longest wins, so `Web` is not found in `Web-Admin`.
+
+    The cluster may have the name of an agent.
+    """
     words = (rf"{re.escape(name)}(?![^\W_])" for name in sorted(names, key=len, reverse=True))
-    return re.compile("|".join([_PORT_HOLDER, *words]).join((r"(?<![^\W_])(?:", ")")))
+    return re.compile("|".join([_PORT_HOLDER, *words]).join((r"(?<![^\W_])(?<!cluster ')(?:", ")")))

@@ -24,6 +24,7 @@ _CUT: Final = re.compile(rb"\.{3,}|%s|%s" % (_ELLIPSIS, _ELLIPSIS[::-1]))
 _CUT_WORD: Final = re.compile(rb"(?<![0-9A-Za-z])(?=(.{3,5}?)(\.{3}|%s))" % _ELLIPSIS)
 """The rest of a cut word that is too short for the index."""
 _HALF_ESCAPE: Final = re.compile(rb"(?:\\[uUx]?[0-9a-fA-F]*|%[0-9a-fA-F]?|&#?\w*)$")
+_NOT_ASCII_RUN: Final = re.compile(r"[^\0-\x7f]+")
 _LONGEST_ESCAPE: Final = 10
 _URL_SAFE: Final = bytes.maketrans(b"+/", b"-_")
 _BASE64_WIDTHS: Final = (64, 76)
@@ -130,7 +131,13 @@ def _list_forms(secret: str) -> Iterator[_Form]:
     cleaned = "".join(each if each.isprintable() else " " for each in data.decode(errors="replace"))
     # In Python's escapes, `\xe4` is a character. In those of others, it is a byte. Headers of HTTP are read as Latin-1.
     escaped = (secret.encode("unicode_escape"), encode(repr(secret)[1:-1]), data.decode("latin-1").encode())
-    for written in {data, cleaned.encode(), re.sub("\ufffd+", "\ufffd", cleaned).encode(), *escaped}:
+    for written in {
+        data,
+        cleaned.encode(),
+        re.sub("\ufffd+", "\ufffd", cleaned).encode(),
+        *escaped,
+        *_list_lossy(secret),
+    }:
         for step in decode_in_steps(written):
             yield _Form(step, is_word=len(step) < SHORTEST)
             # With their neighbours in a line, these signs at either end may look like an escape, and be decoded.
@@ -139,6 +146,16 @@ def _list_forms(secret: str) -> Iterator[_Form]:
     for digits in (data.hex(), data.hex(" "), data.hex(":")):
         yield from (_Form(digits.encode()), _Form(digits.upper().encode()))
     yield from _list_base64_forms(data)
+
+
+def _list_lossy(secret: str) -> Iterator[bytes]:
+    """Yield a secret as another encoding leaves it: with a sign for each byte, character or run that is not ASCII."""
+    for text in (secret, encode(secret).decode("latin-1"), _NOT_ASCII_RUN.sub("\ufffd", secret)):
+        for sign in ("?", "\ufffd"):
+            lossy = "".join(each if each.isascii() else sign for each in text)
+            # Signs alone would mask every unreadable word.
+            if sum(each.isascii() for each in text) >= SHORTEST_PASSWORD:
+                yield lossy.encode()
 
 
 def _list_base64_forms(data: bytes) -> Iterator[_Form]:

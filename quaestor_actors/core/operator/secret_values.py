@@ -31,6 +31,12 @@ _DESCRIBING: Final = re.compile(
     re.IGNORECASE,
 )
 """Names of settings. Ordinary words are harmless as their values."""
+_QUALITY: Final = re.compile(
+    r"[_.-](?:mode|type|class|method|algorithm|provider|realm|prefix|header|connection|disk|timeout|interval|lifetime"
+    r"|expiry|expiration|ms|seconds|minutes|hours|days|bytes)$",
+    re.IGNORECASE,
+)
+"""Names of settings whatever stands before them, as `AUTH_MODE`. Words and numbers are harmless as their values."""
 _SWITCH: Final = re.compile(r"true|false|yes|no|on|off|none|null|(?:en|dis)abled?", re.IGNORECASE)
 _COMMON: Final = re.compile(
     r"production|development|staging|testing|preview|sandbox|release|default|standard|require[d]?|prefer|always"
@@ -54,9 +60,11 @@ _PAIR: Final = re.compile(r"[^\s:/]++:(?!//)(?!\d{1,5}$)(?P<password>\S++)")
 _URL: Final = re.compile(r"://(?:[^\s/]*@)?[^\s/?#]*+")
 _ROUTE: Final = re.compile(r"https?://[^\s/?#]*+(?P<route>(?P<path>[^\s?#]*+)\S*+)")
 _ASSIGNMENT: Final = re.compile(r"(?<![\w.-])(?P<name>[\w.-]++)\s*+(?:=|:\s)\s*+")
-_VALUE: Final = re.compile(r"""'((?:\\.|[^'\\])*+)'|"([^"]*+)"|\{([^}]*+)\}|([^\s;&]++)""")
+_VALUE: Final = re.compile(r"""'((?:\\.|[^'\\])*+)'|"([^"]*+)"|\{((?:[^}]|\}\})*+)\}|([^\s;&]++)""")
 _OPTION: Final = re.compile(r"(?<!\S)(?P<name>--?[\w.-]++|Bearer|Basic|Token) ++(?P<value>[^\s-]\S*+)")
-_PIECE: Final = re.compile(r"""[^\s,;:&=/?#@"'()]{8,}""")
+_IN_PIECE: Final = r"""[^\s,;:&=/?#@"'()]"""
+_PIECE: Final = re.compile(rf"(?<!{_IN_PIECE})(?![A-Za-z]++=[^\s=,;&]){_IN_PIECE}{{8,}}")
+"""A long word that is not the name of a setting, as `AccountName` in a connection string is."""
 
 
 def select_secrets(variables: Iterable[tuple[str, str]]) -> frozenset[str]:
@@ -91,17 +99,23 @@ def _tells_secret(name: str) -> bool:
 def _is_harmless(name: str, value: str) -> bool:
     if len(value) < SHORTEST_PASSWORD or _SWITCH.fullmatch(value):
         return True
+    if _QUALITY.search(name) and (value.isdecimal() or _WORDS.fullmatch(value)) and not _PAIR.fullmatch(value):
+        return True
     if _tells_secret(name):
         return False
     if len(value) < SHORTEST or _COMMON.fullmatch(value) or _LOWER_CASE_PATH.fullmatch(value):
         return True
-    if (address := _ADDRESS.fullmatch(value)) is not None:
-        # The path of a webhook is its password, also if it is made of words.
-        usual = _USUAL_ROUTE if address["scheme"].startswith(("http", "ws")) else _WORDS
-        host, path = address["host"], address["path"]
-        return bool((not host or _WORDS.fullmatch(host)) and (not path or usual.fullmatch(path)))
+    if all(addresses := [_ADDRESS.fullmatch(each) for each in re.split(r", ?(?=[a-z]++://)", value)]):
+        return all(_is_plain_address(each) for each in addresses if each)
     is_setting = _DESCRIBING.search(name) or _PATH.match(value)
     return bool(is_setting and _WORDS.fullmatch(value) and not _PAIR.fullmatch(value))
+
+
+def _is_plain_address(address: re.Match[str]) -> bool:
+    # The path of a webhook is its password, also if it is made of words.
+    usual = _USUAL_ROUTE if address["scheme"].startswith(("http", "ws")) else _WORDS
+    host, path = address["host"], address["path"]
+    return bool((not host or _WORDS.fullmatch(host)) and (not path or usual.fullmatch(path)))
 
 
 def _find_parts(secret: str) -> Iterator[str]:
@@ -126,7 +140,7 @@ def _find_passwords(line: str) -> Iterator[str]:
             if found["token"] is not None:
                 yield from select_secrets([("user", found["token"])])
                 continue
-            yield from (found["password"], found["password"].partition("@")[0])
+            yield from (found["password"], *found["password"].split("@"))
             yield from select_secrets([("user", found["user"])])
             # A library that finds the end of the host too early takes the password's beginning for a port.
             yield re.split(r"[/?#]", found["password"])[0]
@@ -141,7 +155,7 @@ def _find_named(line: str) -> Iterator[str]:
         at = found.end()
         if _tells_secret(found["name"]) and (written := _VALUE.match(line, at)) is not None:
             at, value = written.end(), written[written.lastindex or 0]
-            yield from (value, value.partition(",")[0])
+            yield from (value, value.partition(",")[0], value.replace("}}", "}"))
     for setting in line.split(";") if ";" in line else ():
         name, _, value = setting.partition("=")
         if _tells_secret(name):

@@ -47,6 +47,11 @@ def is_secret(name: str) -> bool:
     return _NAME.search(name) is not None and _HARMLESS.search(name) is None
 
 
+def is_rest_of_key(name: str, value: str) -> bool:
+    """Return whether a variable looks like the last line of a key in base64, whose padding reads as `=`."""
+    return value in {"", "="} and name.isalnum() and not name.isupper() and not name.islower()
+
+
 def masked(text: str) -> str:
     """Return a text, such as a command line, without the secrets that it may have.
 

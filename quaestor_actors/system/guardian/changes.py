@@ -6,6 +6,7 @@ The launcher notes each of them in the history, so its successor goes on from th
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -56,6 +57,7 @@ class Changes:
             runtime: the cluster's runtime directory, which keeps secrets; None: none are kept.
         """
         self._runtime = runtime
+        self._secret_files: kept_secrets.Files = {}
         self._history = History(logs / NAME)
         self._say = say
         self._fault = ""
@@ -102,7 +104,7 @@ class Changes:
         before = self._history.read().entry(good.former or 0) if good is not None and is_needed else None
         needed = {each.configuration.secrets_digest for each in (good, before, self._aside) if each is not None}
         try:
-            kept_secrets.keep(spec.origin, values, self._runtime, also=needed)
+            self._secret_files = kept_secrets.keep(spec.origin, values, self._runtime, also=needed)
         except (OSError, OperationError) as error:
             self._say(f"the secrets cannot be kept, so a rollback will use those of the files: {error}")
 
@@ -144,16 +146,18 @@ class Changes:
 
     def _go_on(self, entry: Entry, spec: ClusterSpec, read_former: ReadFormer, former: Entry | None) -> ClusterSpec:
         """Go on with the configuration of the last launcher, and with its trial if it had not ended."""
+        if spec.origin is not None and spec.origin.secrets_digest != entry.configuration.secrets_digest:
+            # A boot has ended its own secrets, so it runs with those of the files.
+            entry = replace(entry, configuration=spec.origin)
         self._entry = entry
         if entry.result is Result.GOOD:
             self._good, self._good_entry = spec, entry
-            # After a boot they are gone.
-            self._keep_secrets(spec)
-            return spec
-        self._good_entry = former
-        self._good = None if former is None else read_former(former.configuration)
-        self.change = Change(number=entry.number, former=self._good, canary=entry.canary)
-        self._note_difference(entry)
+        else:
+            self._good_entry = former
+            self._good = None if former is None else read_former(former.configuration)
+            self.change = Change(number=entry.number, former=self._good, canary=entry.canary)
+            self._note_difference(entry)
+        self._keep_secrets(spec)
         return spec
 
     def _start_changed(
@@ -337,7 +341,10 @@ class Changes:
                 self.differs = ""
 
     def write_rest(self) -> None:
-        """Try again to write what the history has only in memory."""
+        """Try again to write what the history has only in memory, and the secrets that were removed."""
+        # The launcher reports a runtime directory that cannot be written.
+        with suppress(OSError, OperationError):
+            kept_secrets.write_missing(self._secret_files)
         self._history.write_rest()
         self._report_fault()
 
