@@ -87,7 +87,7 @@ def of_tree(views: LastViews, *, host: str, at: float) -> Found:
     for one in views.members.values():
         name = _agent_of(one)
         # One message tells it for all members of an agent.
-        if name in given_up:
+        if name in given_up or (one.job is not None and one.job.awaits_record):
             yield on_host(one.member, host)
         elif one.job is not None and one.state != UNKNOWN:
             yield from _of_job(one, subject=on_host(one.member, host))

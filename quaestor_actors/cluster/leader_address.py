@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 from quaestor_actors.cluster.member import Member
 from quaestor_actors.cluster.peer import Peer
+
+_PARAMETER = re.compile(r"[{<]|^:")
+"""As in `{id}` of FastAPI, `<int:id>` of Flask and Django, and `:id`."""
+_ANY_REST = re.compile(r"<path:|:path[}>]|\*")
+"""A parameter that may contain slashes."""
 
 
 class Paths:
@@ -14,10 +20,20 @@ class Paths:
     def __init__(self, paths: Sequence[str] | str) -> None:
         """Take them with or without a slash at either end; a single text is one path."""
         given = (paths,) if isinstance(paths, str) else paths
-        self._roots = tuple(f"/{path.strip('/')}".rstrip("/") for path in given)
+        self._patterns = tuple(_compile(f"/{path.strip('/')}".rstrip("/")) for path in given)
 
     def __contains__(self, path: str) -> bool:
-        return any(not root or path == root or path.startswith(f"{root}/") for root in self._roots)
+        return any(pattern.match(path) for pattern in self._patterns)
+
+
+def _compile(root: str) -> re.Pattern[str]:
+    """Return the pattern of a path and all below it. A segment with a parameter stands for any segment."""
+    pattern = ""
+    for segment in root.split("/")[1:]:
+        if _ANY_REST.search(segment):
+            return re.compile(f"{pattern}/")
+        pattern += "/[^/]*" if _PARAMETER.search(segment) else re.escape(f"/{segment}")
+    return re.compile(rf"{pattern}(?:/|\Z)" if pattern else "")
 
 
 def other_leader(cluster: Member) -> Peer | None:

@@ -56,7 +56,7 @@ def _tokens_file(section: Section[ApiKeys], names: Sequence[str], folder: Path, 
         return None
     path, place = absolute(folder / section.keys.tokens_file), section.place_of("tokensFile")
     to_make = f'make one with: (umask 077; echo "deploy-bot operate $(openssl rand -hex 32)" > {shlex.quote(path)})'
-    file = read_private_file(path, PRIVATE, Need.ALWAYS, to_make=to_make, place=place, report=report)
+    file = read_private_file(path, PRIVATE, Need.MAY_NOT_ANSWER, to_make=to_make, place=place, report=report)
     if file is not None:
         try:
             # An error would refuse every change that removes an agent, and the next launch.

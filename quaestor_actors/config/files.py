@@ -186,6 +186,9 @@ class ConfigFiles:
 
 
 def _find_names(pattern: str, directory: Path) -> list[str]:
+    parents = str(Path(pattern).parent)
+    for parent in glob.glob(parents, root_dir=directory) or [parents]:  # noqa: PTH207 - as below
+        bounded.ask_server(absolute(directory / parent))
     return sorted(glob.glob(pattern, root_dir=directory))  # noqa: PTH207 - Path.glob takes hidden files, too
 
 

@@ -36,6 +36,10 @@ KEPT_S: Final = 30.0
 """How long the outcome of a late call waits for the next equal call. So a slow file system still works."""
 _REVIEW_S: Final = 1.0
 NO_ANSWER: Final = "it does not answer"
+_SERVER_IS_GONE: Final = frozenset(
+    {errno.ENOTCONN, errno.ECONNABORTED, errno.ESTALE, errno.EHOSTDOWN, errno.ETIMEDOUT, errno.EIO}
+)
+"""The errors of FUSE after its server has crashed, of SMB, and of soft or stale NFS mounts."""
 
 Result = TypeVar("Result")
 Subject = str | os.PathLike[str]
@@ -297,9 +301,19 @@ class _Calls:
 
 
 def ask_server(path: str) -> None:
-    """Wait for the file system of a path. Unlike stat(2), this is never answered from the kernel's cache."""
-    with contextlib.suppress(OSError, ValueError):
+    """Wait for the file system of a path. Unlike stat(2), this is never answered from the kernel's cache.
+
+    Raises:
+        UnresponsiveError: its server is gone. To `glob` and `os.path`, the path then looks missing.
+    """
+    try:
         os.statvfs(path)
+    except OSError as error:
+        if error.errno in _SERVER_IS_GONE:
+            raise UnresponsiveError(path) from error
+    except ValueError:
+        # A NUL, which no path has.
+        return
 
 
 def read(subject: Subject, function: Callable[..., Result], *arguments: Any) -> Result:

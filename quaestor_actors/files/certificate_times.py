@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from datetime import datetime
 
+from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.pem import identity_of
 from quaestor_actors.files.secret_file import UNCHECKED, load_secret
+
+_last: dict[str, tuple[datetime, datetime]] = {}
+"""Of each file when it last answered. That certificate stays in use."""
 
 
 def validity_of(chain: str, key: str) -> tuple[datetime, datetime] | None:
@@ -17,6 +21,9 @@ def validity_of(chain: str, key: str) -> tuple[datetime, datetime] | None:
     """
     try:
         own = identity_of(load_secret(chain, UNCHECKED), load_secret(key, UNCHECKED)).certificate
+        _last[chain] = own.not_valid_before_utc, own.not_valid_after_utc
+    except UnresponsiveError:
+        return _last.get(chain)
     except (OSError, ValueError):
         return None
-    return own.not_valid_before_utc, own.not_valid_after_utc
+    return _last[chain]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -14,6 +15,7 @@ from support.simple_tree import agent, cluster, simple_tree
 from quaestor_actors.actors.agent.job_runs import JobRuns
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.present_troubles import LastViews, of_tree
+from quaestor_actors.adapters.records import job_file
 from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.job.record import Record, Run, record_in, text_of
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
@@ -31,6 +33,7 @@ from quaestor_actors.core.spec import (
     StoreSpec,
 )
 from quaestor_actors.core.store import Put
+from quaestor_actors.files import bounded
 
 JOB = "Backup/1"
 DAY_S = 86400
@@ -334,6 +337,40 @@ def test__damaged_record__is_reported_and_the_job_goes_on(start, caplog):
     work(tree, 150)
     assert outcomes(tree) == ["succeeded"]
     assert "Backup.runs cannot be read, so the job begins anew" in caplog.text
+
+
+def hang_logs(patch, tree):
+    def call(subject, function, *arguments):
+        if subject == tree.folder / "logs" / "Backup.runs":
+            raise bounded.UnresponsiveError(subject)
+        return function(*arguments)
+
+    patch.setattr(job_file, "bounded", SimpleNamespace(read=call, write=call))
+
+
+def test__record_that_cannot_be_written__reaches_the_next_supervisor_and_then_its_file(start, monkeypatch):
+    tree = start(job())
+    with monkeypatch.context() as patch:
+        hang_logs(patch, tree)
+        tree.pass_time(101)
+        finish(tree, 1)
+        tree.kill("agents")
+        tree.pass_time(3)
+        assert outcomes(tree) == ["failed"]
+    tree.pass_time(3)
+    assert record_in((tree.folder / "logs" / "Backup.runs").read_text()).runs == runs(tree)
+
+
+def test__record_that_cannot_be_read__ends_no_incident_and_is_awaited_no_longer_than_needed(start, monkeypatch):
+    tree = start(job(None))
+    with monkeypatch.context() as patch:
+        hang_logs(patch, tree)
+        tree.kill("agents")
+        tree.pass_time(3)
+        assert tree.shown(JOB).reason.endswith("Backup.runs does not answer")
+        assert list(of_tree(LastViews(members={JOB: tree.shown(JOB)}), host="", at=0)) == [JOB]
+    tree.pass_time(3)
+    assert "does not answer" not in tree.shown(JOB).reason
 
 
 # Once in the cluster

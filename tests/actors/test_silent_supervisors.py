@@ -21,6 +21,7 @@ from quaestor_actors.cli.findings import clusters
 from quaestor_actors.cli.goals import waiting
 from quaestor_actors.cli.goals.goals import WantedState
 from quaestor_actors.core.metrics.exposition import exposition
+from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.tree import silence
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
 
@@ -126,3 +127,26 @@ def test__supervisor_that_keeps_crashing__is_an_incident_of_its_agent_alone(star
         assert (message.action, message.reason) == ("trigger", REASON)
     tree.pass_time(120.0)
     assert [each.action for each in people.messages] == ["trigger", "resolve"]
+
+
+def test__carrier_that_sleeps_between_its_steps__has_more_time(start, monkeypatch):
+    tree = start(agent(count=1))
+    tree.pass_time(1.5)
+    tree.hang(tree.process_of_actor("agents"))
+    outside = replace(
+        TreeActor.outside, activity_of=lambda _: ProcessActivity(processor_s=tree.clock.now() / 10, waits=False)
+    )
+    monkeypatch.setattr(TreeActor, "outside", outside)
+    assert ask_status(tree).members[0].state == "serving"
+
+
+def test__prober_that_hangs__makes_the_members_unknown_that_it_checks(start):
+    tree = start(agent(count=1), replace(OTHER, probe=ProbeSpec(kind=ProbeKind.NONE)))
+    tree.pass_time(1.5)
+    tree.hang(tree.process_of_actor("prober"))
+    tree.pass_time(1.0)
+    shown = {each.member: each for each in ask_status(tree).members}
+    assert shown["Worker/1"].reason == "the prober does not answer; was serving"
+    assert last_published(tree) == {"Worker/1": "unknown", "Other/1": shown["Other/1"].state}
+    tree.pass_time(20.0)
+    assert last_published(tree) == {"Worker/1": "serving", "Other/1": "serving"}

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import errno
 import fcntl
+import json
 import logging
 import os
 import socket
@@ -20,6 +23,8 @@ from support.plain_servers import Probing, command
 from support.waiting import wait_until
 
 from quaestor_actors.actors.event_ring import EventRing
+from quaestor_actors.adapters.alerts import program as alert_program
+from quaestor_actors.adapters.connections import tcp
 from quaestor_actors.adapters.health import plain_probes
 from quaestor_actors.adapters.machine.file_watch import FileWatch, signature_of
 from quaestor_actors.adapters.members import processes
@@ -29,17 +34,20 @@ from quaestor_actors.adapters.output.output_file import move_output
 from quaestor_actors.adapters.output.own_output import without_blocking
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
 from quaestor_actors.adapters.output.write_times import WriteTimes
-from quaestor_actors.adapters.records import alert_file
+from quaestor_actors.adapters.records import alert_file, runtime_directory
 from quaestor_actors.adapters.records.event_log import ClusterEvents
 from quaestor_actors.adapters.records.history import History
 from quaestor_actors.adapters.records.job_file import JobFile
+from quaestor_actors.cli.asking import disks
+from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.core.agent.launch import launch_spec
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.operator.history import Result
+from quaestor_actors.core.operator.plan import lacks_nothing_new
 from quaestor_actors.core.spec import AgentSpec
-from quaestor_actors.errors import SpawnError
+from quaestor_actors.errors import ConfigError, SpawnError
 from quaestor_actors.files import bounded
 from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.secret_file import UNCHECKED, load_secret
@@ -106,7 +114,10 @@ def test__pipes_in_place_of_the_other_files_in_the_log_directory__block_nothing(
         rotate(log, max_bytes=1, files=1)
     with log.open() as removed, pytest.raises(OSError, match="No such device"):
         move_output(removed.fileno(), tmp_path / "Web-2.log")
-    assert (JobFile(tmp_path, "Job").load().runs, alert_file.load(tmp_path).letters) == ((), {})
+    assert (JobFile(tmp_path, "Job", runtime=tmp_path / "run").load().runs, alert_file.load(tmp_path).letters) == (
+        (),
+        {},
+    )
     assert History(tmp_path).read().entries == ()
     assert not bounded.has_late_calls()
 
@@ -212,3 +223,90 @@ def test__check_whose_command_cannot_be_opened__is_named_and_delays_no_other(tmp
         probing.expect(Health.SERVING, key="other")
         probing.add(command(str(program), timeout_s=0.2))
         assert probing.expect(Health.TIMEOUT).endswith("/check does not answer")
+
+
+def test__start_below_a_path_that_does_not_answer__makes_no_process(tmp_path):
+    (tmp_path / "share" / "web").mkdir(parents=True)
+    spec = AgentSpec(agent_type="Web", executable="/bin/true", working_directory=str(tmp_path / "share" / "web"))
+    with unresponsive(tmp_path / "share"), pytest.raises(SpawnError, match=r"web does not answer$"):
+        spawn(spec, tmp_path / "log")
+
+
+def test__unwritten_history__reaches_the_next_launcher(tmp_path):
+    (runtime := tmp_path / "run").mkdir()
+    history = History(folder := tmp_path / "history", runtime=runtime)
+    add(history, "first")
+    with unresponsive(folder):
+        history.judge(add(history, "second"), Result.GOOD)
+    successor = History(folder, runtime=runtime)
+    assert successor.read().in_force.configuration.digest == "second"
+    successor.write_rest()
+    assert History(folder).read().last_good.number == 2
+    assert not list(runtime.iterdir())
+
+
+def test__name_that_was_found__is_used_while_the_name_service_does_not_answer(monkeypatch):
+    back, resolve, lookups = threading.Event(), socket.getaddrinfo, []
+
+    def fail(*_, **__):
+        lookups.append(back.wait())
+        raise socket.gaierror(socket.EAI_AGAIN if len(lookups) == 1 else socket.EAI_NONAME, "no answer")
+
+    def find():
+        return asyncio.run(tcp.addresses_behind("known.example"))
+
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _, *more, **keys: resolve("127.0.0.1", *more, **keys))
+    found = find()
+    monkeypatch.setattr(socket, "getaddrinfo", fail)
+    assert find() == find() == found == [(socket.AF_INET, "127.0.0.1")]
+    back.set()
+    tcp._names["known.example"]._lookup.result(timeout=20)
+    assert lookups == [True]
+    monkeypatch.setattr(tcp, "_LOOKUP_S", 20)
+    with pytest.raises(socket.gaierror):
+        find()
+
+
+def test__included_files_whose_server_is_gone__are_not_taken_for_removed(tmp_path, monkeypatch):
+    def fail(path):
+        if "share" in path:
+            raise OSError(errno.ENOTCONN, "Transport endpoint is not connected", path)
+
+    (tmp_path / CLUSTER_FILE).write_text("clusterConfig: {name: c}\ninclude: share/*.yml\nagents: []\n")
+    assert not load_cluster(tmp_path, environ={}).spec.agents
+    monkeypatch.setattr(os, "statvfs", fail)
+    with pytest.raises(ConfigError, match=f"{tmp_path}/share does not answer"):
+        load_cluster(tmp_path, environ={})
+
+
+def test__tokens_and_many_directories_that_do_not_answer__prevent_no_change(tmp_path):
+    (share := tmp_path / "share").mkdir()
+    (share / "tokens").touch(mode=0o600)
+    (share / "tokens").write_text(f"tests read {'t' * 32}\n")
+    agents = {f"A{n}": {"executablePath": "true", "probe": "none", "workingDirectory": "share"} for n in range(120)}
+    settings = {"name": "c", "api": {"port": 8000, "tokensFile": "share/tokens"}}
+    (tmp_path / CLUSTER_FILE).write_text(json.dumps({"clusterConfig": settings, "agents": agents}))
+    running = load_cluster(tmp_path, environ={}).spec
+    with unresponsive(share), pytest.raises(ConfigError, match="tokens does not answer") as raised:
+        load_cluster(tmp_path, environ={})
+    assert lacks_nothing_new(running, raised.value.spec)
+
+
+def test__alert_program__leaves_a_current_directory_that_does_not_answer(tmp_path, monkeypatch):
+    def fail(path):
+        raise UnresponsiveError(path)
+
+    monkeypatch.chdir(tmp_path)
+    assert alert_program._choose_directory() is None
+    monkeypatch.setattr(alert_program.remote_disks, "require_answer", fail)
+    assert alert_program._choose_directory() == "/"
+
+
+def test__command__does_not_write_to_logs_on_another_disk_but_shows_the_launchers_error(tmp_path, monkeypatch):
+    (tmp_path / runtime_directory.LOGS_ERROR_NAME).write_text("nothing can be written")
+    tried = []
+    monkeypatch.setattr(runtime_directory, "logs_of", lambda *_: tmp_path / "logs")
+    monkeypatch.setattr(runtime_directory, "launcher_of", lambda _: 1)
+    monkeypatch.setattr(disks, "is_on_root_disk", lambda _: False)
+    monkeypatch.setattr(disks, "faults_of", lambda directories: tried.extend(directories) or [])
+    assert (disks.find_disk_errors(tmp_path), tried) == (["nothing can be written"], [tmp_path])

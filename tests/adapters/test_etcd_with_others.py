@@ -22,6 +22,11 @@ NEW = "127.0.0.2"
 HASTE = ("--unsafe-no-fsync", "--heartbeat-interval", "50", "--election-timeout", "500")
 
 
+def test__start_as_a_user__needs_no_installed_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(etcd_start, "__file__", str(tmp_path / "removed" / "etcd_start.py"))
+    assert etcd_start.command(["/bin/true"], user="nobody") == ["/bin/true"]
+
+
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[EtcdCluster]:
     # These make it possible to add a member at once, and to have a quorum without it.

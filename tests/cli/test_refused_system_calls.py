@@ -33,6 +33,8 @@ NUMBERS = {
     "eventfd2": 290,
     "epoll_create1": 291,
     "prctl": 157,
+    "setsid": 112,
+    "flock": 73,
     "prlimit64": 302,
     "inotify_init1": 294,
 }

@@ -53,8 +53,8 @@ FAULTS_OF_HUNG_PATHS = (
     Fault(
         name="hung: a status does not ask the carrier",
         file="actors/root/root.py",
-        old="            self._children.ask(AGENTS)",
-        new="            pass",
+        old="self._children.ask(name)",
+        new="pass",
         tests=_SILENCE,
     ),
     Fault(

@@ -195,6 +195,14 @@ def test__only_the_paths_and_those_below_are_for_the_leader(follower: Cluster, p
         assert (first.get("status") == 307) is is_redirected, path
 
 
+@pytest.mark.parametrize("route", ["{id}/buy", "<int:id>/buy", ":id/buy", "{rest:path}", "<path:rest>", "*"])
+def test__parameter_of_a_route__stands_for_any_value(follower: Cluster, route: str) -> None:
+    guarded = LeaderOnly(shop, follower, paths=[f"/shops/{route}"])
+    paths = ("/shops/7/buy", "/shops/7/buy/now", "/shops/7/show", "/shops", "/bills/7/buy")
+    redirected = tuple(path for path in paths if wsgi(guarded, path)[0].startswith("307"))
+    assert redirected == paths[: 2 if route.endswith("buy") else 3]
+
+
 def test__all_paths_are_for_the_leader_by_default(follower: Cluster) -> None:
     for path in ("/", "", "*", "/orders"):
         assert wsgi(LeaderOnly(shop, follower), path)[0].startswith("307")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
-from pathlib import Path
 
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.event_ring import EventRing
@@ -31,11 +30,11 @@ class JobRuns:
 
     _rules: JobRules
 
-    def __init__(self, owner: TreeActor, agent: str, *, log_directory: Path, ring: EventRing) -> None:
+    def __init__(self, owner: TreeActor, *, file: JobFile, ring: EventRing) -> None:
         """Know nothing yet; call `take` next."""
         self._owner = owner
         self._ring = ring
-        self._file = JobFile(log_directory, agent)
+        self._file = file
         self._job: Job | None = None
         """None: its record is not known, so it must not run."""
         self._token: int | None = None
@@ -69,7 +68,7 @@ class JobRuns:
     def _load(self) -> None:
         self._job, self._job_token, self._unanswered = Job(), None, ""
         try:
-            self._job = Job(record=self._file.load())
+            self._job, self._is_saved = Job(record=self._file.load()), not self._file.is_behind
         except UnresponsiveError as error:
             # The job may be paused, or have run already.
             self._job, self._unanswered = None, str(error)
@@ -159,6 +158,7 @@ class JobRuns:
             verdict=record.verdict,
             succeeded_at=record.succeeded_at,
             totals=tuple(sorted(record.totals.items())),
+            awaits_record=bool(self._unanswered),
         )
 
     def explained(self, member: MemberView) -> MemberView:

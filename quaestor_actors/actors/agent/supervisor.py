@@ -50,6 +50,7 @@ from quaestor_actors.actors.messages.prober import (
 )
 from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
 from quaestor_actors.adapters.members import start_needs
+from quaestor_actors.adapters.records.job_file import JobFile
 from quaestor_actors.core.agent import adoption, group, replacement
 from quaestor_actors.core.agent.rules import registrations_of
 from quaestor_actors.core.agent.state import (
@@ -234,7 +235,8 @@ class AgentSupervisor(CarriedActor):
         return self._plan.spec
 
     def _begin(self, message: StartAgent) -> None:
-        self._specs = Specifications(message.plan, message.state_path.parent.parent)
+        self._runtime_directory = message.state_path.parent.parent
+        self._specs = Specifications(message.plan, self._runtime_directory)
         agent = self._spec.agent_type
         self._registrations = AgentRegistrations(self, agent)
         self._gate = AgentGate(self, is_open=message.gate_open)
@@ -275,7 +277,8 @@ class AgentSupervisor(CarriedActor):
             # Few clusters have jobs, and the libraries for them take memory.
             from quaestor_actors.actors.agent.job_runs import JobRuns  # noqa: PLC0415
 
-            self._job = JobRuns(self, self._spec.agent_type, log_directory=self._log_directory, ring=self._ring)
+            file = JobFile(self._log_directory, self._spec.agent_type, runtime=self._runtime_directory)
+            self._job = JobRuns(self, file=file, ring=self._ring)
         self._job.take(self._plan, spec)
 
     def _take_record(self, stored: JobRecord) -> None:

@@ -41,6 +41,8 @@ class JobView(Crossing):
     succeeded_at: float | None = None
     totals: tuple[tuple[str, int], ...] = ()
     """The number of all runs, by their outcome."""
+    awaits_record: bool = False
+    """Its file does not answer, so its runs are not known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -377,9 +379,9 @@ def of_member(
     )
 
 
-def as_unknown(member: MemberView, *, since: float) -> MemberView:
-    """Return the last view of a member whose supervisor has not answered since a time."""
-    reason = f"its supervisor does not answer; was {member.shown_state.replace('_', ' ')}"
+def as_unknown(member: MemberView, silent: str, *, since: float) -> MemberView:
+    """Return the last view of a member, about which `its supervisor` or `the prober` has not answered since a time."""
+    reason = f"{silent} does not answer; was {member.shown_state.replace('_', ' ')}"
     return replace(member, state=UNKNOWN, reason=reason, since=since, deadline=None, completed=False, beside="")
 
 

@@ -568,11 +568,12 @@ class RootSupervisor(ProcessActor):
                 self.send(sender, StatusReply(request_id=request_id, tree=tree))
 
     def _take_status_request(self, request: StatusRequest, sender: ActorAddress) -> None:
-        """Make sure that the supervisors still work before their reports are passed on."""
+        """Make sure that the supervisors and the prober still work before their reports are passed on."""
         self._status_requests.append((request.request_id, sender))
-        carrier = self._children.state.children.get(AGENTS)
-        if carrier is not None and silence.is_due(carrier, self.outside.clock()):
-            self._children.ask(AGENTS)
+        for name in (AGENTS, PROBER):
+            child = self._children.state.children.get(name)
+            if child is not None and silence.is_due(child, self.outside.clock()):
+                self._children.ask(name)
 
     def after_crash(self, _reason: str) -> None:
         """Publish the last changes: they may be the cause."""

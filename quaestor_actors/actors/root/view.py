@@ -20,10 +20,12 @@ from quaestor_actors.actors.messages.view import (
     RegistryView,
     TreeView,
 )
-from quaestor_actors.actors.root.child_plans import AGENTS, ChildPlans, agent_name
+from quaestor_actors.actors.root.child_plans import AGENTS, PROBER, ChildPlans, agent_name
 from quaestor_actors.actors.root.events import RootEvents
 from quaestor_actors.adapters.machine.package_version import package_version
 from quaestor_actors.core.location import join_address
+from quaestor_actors.core.member.state import MemberState
+from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.core.tree import cluster_agents, silence
 from quaestor_actors.core.tree.child_actors import ActorState, Child
@@ -45,7 +47,7 @@ class RootView:
         """As their supervisors have last reported them. People get them from `tree` and `judge_silence`."""
         self._reporters: dict[str, int] = {}
         """The incarnation of each supervisor that has made the last report."""
-        self._silence = silence.Silence()
+        self._silence = self._prober_silence = silence.Silence()
         self.balancer_address: str | None = None
         self.registry: RegistryView | None = None
         self.configuration: ConfigurationView | None = None
@@ -68,7 +70,11 @@ class RootView:
         self.members.update({member.member: member for member in message.members})
         for name in gone:
             self.members.pop(name, None)
-        return Changed(members=message.members, gone=gone) if message.members or gone else None
+        return (
+            Changed(members=tuple(map(self._as_checked, message.members)), gone=gone)
+            if message.members or gone
+            else None
+        )
 
     def _gone(self, message: AgentChanged) -> tuple[str, ...]:
         if not message.is_complete:
@@ -80,34 +86,50 @@ class RootView:
 
     def judge_silence(self) -> Changed | None:
         """Return the members that have become unknown, or known again. The root gets `WAKE_KEY` when this is due."""
-        children, now = self._children.state.children, self._root.outside.clock()
-        if (carrier := children.get(AGENTS)) is None:
-            return None
+        children = self._children.state.children
         if not children.keys() >= self._reporters.keys():
             self._reporters = {name: each for name, each in self._reporters.items() if name in children}
-        supervisors = ((children[name], incarnation) for name, incarnation in self._reporters.items())
-        before = self._silence
-        self._silence = silence.judge(
-            before,
-            carrier,
-            supervisors,
-            self._children.activity(AGENTS) if silence.is_late(carrier, now) else None,
-            now,
-        )
-        self._root.wake_at(WAKE_KEY, self._silence.judge_at)
-        if not (names := before.silent.keys() ^ self._silence.silent.keys()):
+        before, prober_before = self._silence, self._prober_silence
+        self._silence = self._judge(AGENTS, before, self._reporters)
+        probers = {PROBER: children[PROBER].incarnation} if PROBER in children else {}
+        self._prober_silence = self._judge(PROBER, prober_before, probers)
+        times = (each.judge_at for each in (self._silence, self._prober_silence) if each.judge_at is not None)
+        self._root.wake_at(WAKE_KEY, min(times, default=None))
+        names = before.silent.keys() ^ self._silence.silent.keys()
+        if prober_before.silent.keys() != self._prober_silence.silent.keys():
+            names |= {_supervisor_of(name) for name, each in self.members.items() if self._depends_on_prober(each)}
+        if not names:
             return None
         members = (each for name, each in self.members.items() if _supervisor_of(name) in names)
         return Changed(members=tuple(map(self._as_shown, members)))
 
+    def _judge(self, name: str, before: silence.Silence, reporters: Mapping[str, int]) -> silence.Silence:
+        children, now = self._children.state.children, self._root.outside.clock()
+        if (carrier := children.get(name)) is None:
+            return silence.Silence()
+        activity = self._children.activity(name) if silence.needs_activity(before, carrier, now) else None
+        supervisors = ((children[each], incarnation) for each, incarnation in reporters.items())
+        return silence.judge(before, carrier, supervisors, activity, now)
+
     @property
     def awaits_answer(self) -> bool:
-        """Whether the supervisors' carrier has just been asked whether it works."""
-        return self._silence.awaits_answer
+        """Whether the supervisors' carrier or the prober has just been asked whether it works."""
+        return self._silence.awaits_answer or self._prober_silence.awaits_answer
+
+    def _depends_on_prober(self, member: MemberView) -> bool:
+        spec = self._plans.agents.get(_supervisor_of(member.member))
+        is_probed = spec is not None and spec.probe.kind is not ProbeKind.NONE
+        return is_probed and member.state in {MemberState.SERVING, MemberState.DEGRADED}
 
     def _as_shown(self, member: MemberView) -> MemberView:
-        since = self._silence.silent.get(_supervisor_of(member.member))
-        return member if since is None else view.as_unknown(member, since=self._root.epoch_of(since))
+        if (since := self._silence.silent.get(_supervisor_of(member.member))) is not None:
+            return view.as_unknown(member, "its supervisor", since=self._root.epoch_of(since))
+        return self._as_checked(member)
+
+    def _as_checked(self, member: MemberView) -> MemberView:
+        if (since := self._prober_silence.silent.get(PROBER)) is not None and self._depends_on_prober(member):
+            return view.as_unknown(member, "the prober", since=self._root.epoch_of(since))
+        return member
 
     def remove_agents(self, names: set[str]) -> None:
         """Remove agents that are no longer configured."""
@@ -197,7 +219,9 @@ class RootView:
             actors=(root, *self._actor_views()),
             agents=tuple(self._agent_views(agents)),
             members=tuple(
-                map(self._as_shown, self.members.values()) if self._silence.silent else self.members.values()
+                map(self._as_shown, self.members.values())
+                if self._silence.silent or self._prober_silence.silent
+                else self.members.values()
             ),
             balancer_address=self.balancer_address if self._plans.spec.balancer is not None else None,
             registry=self.registry,

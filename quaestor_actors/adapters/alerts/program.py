@@ -6,13 +6,24 @@ import json
 import os
 import subprocess
 from collections.abc import Sequence
+from pathlib import Path
 
 from quaestor_actors import system_calls
 from quaestor_actors.adapters.alerts.outcome import NotSentError
+from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.members.launching import without_secrets
 from quaestor_actors.core.alerts.message import Message, to_document
 
 _IN_ENVIRONMENT = ("id", "action", "kind", "cluster", "host", "summary")
+
+
+def _choose_directory() -> str | None:
+    """Return `/` if the current directory does not answer: a shell would wait for it, when alerts matter most."""
+    try:
+        remote_disks.require_answer(Path("/proc/self/cwd").readlink())
+    except OSError:
+        return "/"
+    return None
 
 
 def run(command: Sequence[str], message: Message) -> None:
@@ -31,6 +42,7 @@ def run(command: Sequence[str], message: Message) -> None:
                 stdout=subprocess.DEVNULL,
                 stderr=errors,
                 env={**without_secrets(os.environ), **variables},
+                cwd=_choose_directory(),
                 check=False,
             )
         except OSError as error:

@@ -8,16 +8,16 @@ import os
 import socket
 import ssl
 import threading
-from collections.abc import AsyncIterator, Callable
+import time
+from collections.abc import AsyncIterator
 from concurrent.futures import Future
-from contextlib import asynccontextmanager
-from functools import partial
-from typing import TypeVar
+from contextlib import asynccontextmanager, suppress
 
 from quaestor_actors.adapters.connections.server_connection import brief
 from quaestor_actors.serving.ports import addresses_of
 
-T = TypeVar("T")
+_LOOKUP_S = 0.1
+"""How long a lookup may delay a connection to a name that was found before."""
 
 LINE_LIMIT = 8_192
 """The longest line that a reader of these connections accepts, in bytes; a peer may send anything."""
@@ -77,34 +77,54 @@ async def addresses_behind(host_name: str) -> list[tuple[int, str]]:
     """Return the family and the literal address of each address of a host name, without blocking the loop.
 
     Raises:
-        OSError: The name is unknown, or the name service does not answer.
+        OSError: The name is unknown, or the name service has never answered.
     """
     if host_name.casefold() == "localhost":
         return addresses_of(host_name)
-    try:
-        found = await _in_daemon(partial(socket.getaddrinfo, host_name, None, type=socket.SOCK_STREAM))
-    except UnicodeError as error:
-        # A name that cannot be encoded for DNS is unknown there.
-        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known") from error
-    return list(dict.fromkeys((int(family), str(address[0])) for family, _, _, _, address in found))
+    name = _names.setdefault(host_name, _Name())
+    lookup = name.look_up(host_name)
+    known = name.known
+    with suppress(TimeoutError):
+        async with asyncio.timeout(name.asked_at + _LOOKUP_S - time.monotonic() if known else None):
+            await asyncio.wrap_future(lookup)
+    return name.known or known
 
 
-def _in_daemon(call: Callable[[], T]) -> asyncio.Future[T]:
-    """Run a call in a thread of its own, which may be left alone.
+class _Name:
+    """The lookups of one host name. While the name service does not answer, its last answer counts."""
 
-    A dead name service blocks a look-up for many seconds, and asyncio's own threads would keep the process alive.
-    """
-    result = Future[T]()
-    result.set_running_or_notify_cancel()
+    def __init__(self) -> None:
+        self.known: list[tuple[int, str]] = []
+        self.asked_at = 0.0
+        self._lookup: Future[None] | None = None
 
-    def run() -> None:
+    def look_up(self, host_name: str) -> Future[None]:
+        """Return the lookup that goes on, or begin one."""
+        if self._lookup is None or self._lookup.done():
+            self._lookup, self.asked_at = Future(), time.monotonic()
+            self._lookup.set_running_or_notify_cancel()
+            # A lookup may block for many seconds, and asyncio's own threads would keep the process alive.
+            threading.Thread(target=self._ask, args=(host_name, self._lookup), daemon=True).start()
+        return self._lookup
+
+    def _ask(self, host_name: str, lookup: Future[None]) -> None:
         try:
-            result.set_result(call())
+            found = socket.getaddrinfo(host_name, None, type=socket.SOCK_STREAM)
+            self.known = list(dict.fromkeys((int(family), str(address[0])) for family, _, _, _, address in found))
+        except UnicodeError:
+            # A name that cannot be encoded for DNS is unknown there.
+            lookup.set_exception(socket.gaierror(socket.EAI_NONAME, "Name or service not known"))
+            return
         except Exception as error:  # noqa: BLE001 - the caller gets it
-            result.set_exception(error)
+            if not (self.known and isinstance(error, socket.gaierror) and error.errno == socket.EAI_AGAIN):
+                lookup.set_exception(error)
+                self.known = []
+                return
+        lookup.set_result(None)
 
-    threading.Thread(target=run, daemon=True).start()
-    return asyncio.wrap_future(result)
+
+_names: dict[str, _Name] = {}
+os.register_at_fork(after_in_child=_names.clear)
 
 
 def _of_number(number: int) -> OSError:

@@ -34,11 +34,11 @@ def _try_to_write(directory: Path) -> str:
             os.write(trial, _TRIAL)
         finally:
             os.close(trial)
-        return _fault_of_disk(directory)
+        return fault_of_disk(directory)
     except OSError as error:
         if error.errno in _UNSUPPORTED:
-            return _fault_of_disk(directory)
-        return _fault_of_disk(directory) or f"nothing can be written in {directory}: {error.strerror}"
+            return fault_of_disk(directory)
+        return fault_of_disk(directory) or f"nothing can be written in {directory}: {error.strerror}"
 
 
 def forbids(directory: Path) -> bool:
@@ -51,10 +51,10 @@ def forbids(directory: Path) -> bool:
 
 def _is_forbidden(directory: Path) -> bool:
     parent = next(each for each in directory.absolute().parents if each.is_dir())
-    return not directory.is_dir() and bool(_fault_of_disk(parent))
+    return not directory.is_dir() and bool(fault_of_disk(parent))
 
 
-def _fault_of_disk(directory: Path) -> str:
+def fault_of_disk(directory: Path) -> str:
     """Return the fault that the file system reports. Users other than root have less space than root."""
     try:
         disk = os.statvfs(directory)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import errno
+import fcntl
 import os
 import resource
 import select
@@ -35,6 +36,8 @@ _CALLS: dict[str, Callable[[], object]] = {
     "eventfd2": lambda: os.eventfd(0),
     "epoll_create1": select.epoll,
     "prctl": adopt_orphans,
+    "setsid": os.setsid,
+    "flock": lambda: fcntl.flock(system_calls.memfd_create("trial"), fcntl.LOCK_EX),
     "clone3 or clone": lambda: os.posix_spawn("/proc/self/missing", ["missing"], {}),
     "close_range": lambda: os.closerange(1 << 20, (1 << 20) + 2),
     "inotify_init1": lambda: ctypes.CDLL(None).inotify_init1(0),

@@ -22,8 +22,7 @@ def command(arguments: list[str], *, user: str | None) -> list[str]:
         user: the member's user; None: this process's. If another user may not run this Python, etcd itself decides
             how it starts.
     """
-    is_executable = user is None or (_is_open_to_all(sys.executable) and _is_open_to_all(__file__))
-    if not is_executable or not _has_others(arguments[1:]):
+    if not _has_others(arguments[1:]) or not (user is None or all(map(_is_open_to_all, (sys.executable, __file__)))):
         return arguments
     return [*running_code.build_command("quaestor_actors.adapters.etcd_with_others"), *arguments]
 
@@ -35,4 +34,6 @@ def _has_others(arguments: Sequence[str]) -> bool:
 
 
 def _is_open_to_all(file: str) -> bool:
-    return all(folder.stat().st_mode & stat.S_IXOTH for folder in Path(file).resolve().parents)
+    """Return whether every user can reach a file. The package may have been removed since this process started."""
+    path = Path(file).resolve()
+    return path.exists() and all(folder.stat().st_mode & stat.S_IXOTH for folder in path.parents)

@@ -286,6 +286,9 @@ def _start(
     Raises:
         UnresponsiveError: its directory or program does not answer; the process is killed.
     """
+    if bounded.has_late_calls():
+        # Each start on a dead mount would take a wait, and leave a process that even SIGKILL may not end.
+        check_paths(spec)
     if _is_plain(spec, account):
         # `subprocess.Popen` takes three times as long.
         start = functools.partial(spawning.spawn, command, environment, output=log, defaults=_prepare_once())

@@ -24,6 +24,7 @@ from quaestor_actors.files.bounded import UnresponsiveError
 
 NAME = "history"
 """The folder in the cluster's log directory."""
+_UNWRITTEN_NAME = "history.unwritten"
 KEPT = 100
 VERSION = 1
 _DAMAGED = (ValueError, KeyError, TypeError, AttributeError)
@@ -37,9 +38,15 @@ class History:
     cluster, and no way back.
     """
 
-    def __init__(self, folder: Path) -> None:
-        """Name the folder; the first entry creates it."""
+    def __init__(self, folder: Path, *, runtime: Path | None = None) -> None:
+        """Name the folder; the first entry creates it.
+
+        Args:
+            folder: that of the entries.
+            runtime: the cluster's runtime directory, which keeps unwritten entries for the next launcher.
+        """
         self._folder = folder
+        self._copy = None if runtime is None else runtime / _UNWRITTEN_NAME
         self._unwritten: dict[int, Entry] = {}
         self._guessed: set[int] = set()
         """The numbers that were given while the folder could not be read. A file may have them already."""
@@ -47,6 +54,26 @@ class History:
         self._last_proven: Entry | None = None
         self.fault = ""
         """Why the last entry could not be written, for people; empty: everything is written."""
+        self._read_copy()
+
+    def _read_copy(self) -> None:
+        if self._copy is not None:
+            # Usually there is none. The files in the folder are a whole history without it.
+            with suppress(OSError, *_DAMAGED):
+                document = json.loads(self._copy.read_bytes())
+                entries = [_entry_of(json.loads(text)) for text in document["entries"]]
+                self._unwritten, self._guessed = {each.number: each for each in entries}, set(document["guessed"])
+                self._last = max(self._unwritten)
+
+    def _write_copy(self) -> None:
+        if self._copy is not None:
+            # The launcher reports a runtime directory that cannot be written.
+            with suppress(OSError):
+                if self._unwritten:
+                    entries = list(map(_text_of, self._unwritten.values()))
+                    write_atomically(self._copy, json.dumps({"entries": entries, "guessed": list(self._guessed)}))
+                else:
+                    self._copy.unlink()
 
     def read(self) -> Past:
         """Return all entries that can be read."""
@@ -135,6 +162,8 @@ class History:
     def _write(self, entry: Entry) -> None:
         self._unwritten[entry.number] = entry
         self.write_rest()
+        if self._unwritten:
+            self._write_copy()
 
     def write_rest(self) -> None:
         """Write the entries that are only in memory. If that is impossible, `fault` says why."""
@@ -150,6 +179,7 @@ class History:
         else:
             self.fault = ""
             self._unwritten.clear()
+            self._write_copy()
 
     def _write_files(self, entries: tuple[Entry, ...]) -> None:
         make_private(self._folder, variables="QUAESTOR_LOG_DIR")

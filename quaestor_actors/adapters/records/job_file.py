@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
@@ -12,9 +13,15 @@ from quaestor_actors.files import bounded, paths
 class JobFile:
     """The file `AGENT.runs`."""
 
-    def __init__(self, log_directory: Path, agent: str) -> None:
-        """Name the file, without opening it."""
+    def __init__(self, log_directory: Path, agent: str, *, runtime: Path) -> None:
+        """Name the file, without opening it. The runtime directory keeps a record that cannot be written."""
         self.path = log_directory / f"{agent}.runs"
+        self._copy = runtime / self.path.name
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether the last record is only in the runtime directory."""
+        return self._copy.exists()
 
     def load(self) -> Record:
         """Return the record; an empty one if there is no file.
@@ -23,8 +30,9 @@ class JobFile:
             OSError: the file cannot be read.
             ValueError: it is damaged, or of another version.
         """
+        path = self._copy if self.is_behind else self.path
         try:
-            return record_in(bounded.read(self.path, paths.read_regular, self.path).decode())
+            return record_in(bounded.read(path, paths.read_regular, path).decode())
         except (FileNotFoundError, NotADirectoryError):
             return Record()
 
@@ -34,4 +42,10 @@ class JobFile:
         Raises:
             OSError: the file could not be written.
         """
-        bounded.write(self.path, write_atomically, self.path, text_of(record))
+        try:
+            bounded.write(self.path, write_atomically, self.path, text_of(record))
+        except OSError:
+            with suppress(OSError):
+                write_atomically(self._copy, text_of(record))
+            raise
+        self._copy.unlink(missing_ok=True)

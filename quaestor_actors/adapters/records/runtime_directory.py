@@ -32,8 +32,8 @@ from quaestor_actors.files.running_code import Installation
 LOCK_NAME = "launcher.lock"
 SYSTEM_NAME = "system.json"
 ADMIN_PID_NAME = "admin.pid"
-UNRESPONSIVE_LOGS_NAME = "logs.unresponsive"
-"""Exists while the launcher finds that the log directory does not answer. A command might never end if it tried."""
+LOGS_ERROR_NAME = "logs.error"
+"""Why the launcher cannot write the log directory. A command might never end if it tried."""
 COOKIE_COPY_NAME = "groups.cookie"
 """The cookie that several hosts share: the launcher may have got it from its environment, or its file may hang."""
 

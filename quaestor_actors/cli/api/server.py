@@ -75,6 +75,8 @@ class ApiServer:
         spec = self._spec
         if is_taken(spec.host, spec.port):
             raise ConflictError(taken("the API's", "api", spec.host, spec.port))
+        # The file may not answer any more at the first request.
+        self._valid_tokens()
         # No lifespan: nothing of the application has to be opened or closed.
         config = uvicorn.Config(
             self._app,

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quaestor_actors.adapters.machine.disk_faults import faults_of
-from quaestor_actors.cli.asking.records import logs_in
+from quaestor_actors.adapters.machine.disk_faults import fault_of_disk, faults_of
+from quaestor_actors.cli.asking.records import logs_in, read_logs_error
 from quaestor_actors.core.operator.remedies import DISK_REMEDY
 from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.files.mounts import is_on_root_disk
 
 
 def disk_lines(directory: Path) -> tuple[str, ...]:
@@ -22,4 +23,7 @@ def find_disk_errors(directory: Path) -> list[str]:
         logs = logs_in(directory)
     except UnresponsiveError as error:
         return [*faults_of((directory,)), str(error)]
-    return faults_of((directory, logs))
+    if is_on_root_disk(str(logs)):
+        return faults_of((directory, logs))
+    # A write to a frozen file system would keep this process from ending.
+    return [*faults_of((directory,)), *filter(None, [read_logs_error(directory) or fault_of_disk(logs)])]

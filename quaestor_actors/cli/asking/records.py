@@ -58,11 +58,19 @@ def logs_in(directory: Path) -> Path:
         UnresponsiveError: it does not answer.
     """
     logs = runtime_directory.logs_of(os.environ, directory)
-    is_noted = (directory / runtime_directory.UNRESPONSIVE_LOGS_NAME).exists()
-    if is_noted and runtime_directory.launcher_of(directory) is not None:
+    if read_logs_error(directory) == str(UnresponsiveError(logs)):
         raise UnresponsiveError(logs)
     remote_disks.require_answer(logs)
     return logs
+
+
+def read_logs_error(directory: Path) -> str:
+    """Return why the launcher with this runtime directory cannot write its logs on another disk; empty: it can."""
+    try:
+        noted = os.fsdecode((directory / runtime_directory.LOGS_ERROR_NAME).read_bytes())
+    except OSError:
+        return ""
+    return "" if runtime_directory.launcher_of(directory) is None else noted
 
 
 def choice_among(directory: Path) -> str:

@@ -203,10 +203,19 @@ def _failing(directory: Path, tree: TreeView) -> Iterator[Finding]:
         yield Finding(
             check="members",
             severity=Severity.ERROR,
-            what=f"the state of {named(unknown)} of {directory.name} is unknown: the supervisor does not answer",
+            what=f"the state of {named(unknown)} of {directory.name} is unknown: an actor does not answer",
             where=directory.name,
             remedy=f"{shlex.join(('quaestor', 'events', '--cluster', directory.name))} shows whether it is replaced",
         )
+    for agent in tree.agents:
+        if agent.phase == "waiting" and agent.reason.endswith("does not answer"):
+            yield Finding(
+                check="members",
+                severity=Severity.ERROR,
+                what=f"{agent.agent} of {directory.name} cannot start members: {agent.reason}",
+                where=directory.name,
+                remedy=f"see {shlex.join(('quaestor', 'explain', agent.agent, '--cluster', directory.name))}",
+            )
     failing = [member.member for member in tree.members if member.state in _FAILING]
     if failing:
         yield Finding(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 from quaestor_actors.adapters.machine.package_version import package_version
@@ -43,18 +44,19 @@ def of_peers() -> Iterator[Finding]:
 
 def of_version(shown: Mapping[str, Any], *, installed: str) -> Iterator[Finding]:
     """Yield the problem if the daemon is of another version than this command, or its files were replaced."""
-    what = ""
+    what = first = ""
     if shown["version"] != installed:
         what = f"the peers daemon is quaestor {shown['version']}, and {installed} is installed"
     elif (code := shown.get("code")) and Installation(*code).is_replaced():
         what = f"{code[0]} was replaced or removed since the peers daemon started, and it still runs the previous code"
+        first = "" if Path(code[0]).is_dir() else "install the package there again; then "
     if what:
         yield Finding(
             check="peers",
             severity=Severity.WARNING,
             what=what,
             where=f"pid {shown['pid']}",
-            remedy=f"kill {shown['pid']}: services start the next one with their own version, and no leader changes",
+            remedy=f"{first}kill {shown['pid']}: services start the next one in their version, and no leader changes",
         )
 
 

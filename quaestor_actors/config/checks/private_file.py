@@ -19,7 +19,9 @@ class Need(Enum):
 
     ALWAYS = auto()
     """In none but a usable one, because a part of the cluster would be open, or closed to everybody."""
+    MAY_NOT_ANSWER = auto()
     MAY_BE_MISSING = auto()
+    """Also if it is missing."""
     MAY_BE_UNREACHABLE = auto()
     """Also if its directory cannot be entered, or something else has its name, as before a volume is mounted."""
 
@@ -46,8 +48,13 @@ def read_private_file(
         is_unreachable = not is_refused or isinstance(error, IrregularFileError)
         missing = "; ".join(filter(None, (f"there is no file {path}", to_make)))
         message = missing if is_missing else describe_failure(path, error)
-        may_come = is_missing or isinstance(error, UnresponsiveError)
-        if (need is Need.MAY_BE_MISSING and may_come) or (need is Need.MAY_BE_UNREACHABLE and is_unreachable):
+        is_silent = isinstance(error, UnresponsiveError)
+        may_wait = {
+            Need.MAY_NOT_ANSWER: is_silent,
+            Need.MAY_BE_MISSING: is_silent or is_missing,
+            Need.MAY_BE_UNREACHABLE: is_unreachable,
+        }
+        if may_wait.get(need):
             report.lack(place, message)
         else:
             report.fault(place, message, may_pass=not is_refused)

@@ -98,7 +98,8 @@ class Report:
         # Every agent reports a fault in its defaults.
         if place.path.lower().startswith("agentdefaults") and fault in self.faults:
             return
-        if len(self.faults) == MAX_FAULTS:
+        # One dead mount may be a lack of each agent, and the configuration is still usable.
+        if len(self.faults) >= MAX_FAULTS and not is_lack:
             more = ConfigFault(file=self.file, line=0, column=0, path="", message=f"more than {MAX_FAULTS} errors")
             raise ConfigError((more, *self.sorted_faults()))
         self.faults.append(fault)

@@ -291,6 +291,8 @@ def _outside_names(spec: ClusterSpec) -> Iterator[str]:
         found += [store.password_file, *_tls_files(store.tls)]
     if (balancer := spec.balancer) is not None:
         found += [balancer.certificate, balancer.private_key_file, balancer.ca_certificate_file]
+    if spec.api is not None:
+        found += [spec.api.tokens_file, spec.api.certificate, spec.api.private_key_file]
     found += [actor.class_name.partition(":")[0] for actor in spec.actors]
     found += [name for each in spec.notify for name in (each.secrets_file, *each.program[:1])]
     yield from (name for name in found if name is not None)

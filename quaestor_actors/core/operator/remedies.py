@@ -39,8 +39,8 @@ _OF_HEALTH_CHECKS = (
 
 _REMEDIES = (
     (
-        r"^its supervisor does not answer",
-        "wait: a supervisor that hangs is replaced, and its members keep running; system.log has the reason",
+        r"^(its supervisor|the prober) does not answer",
+        "wait: an actor that hangs is replaced, and the members keep running; system.log has the reason",
     ),
     (
         r"the name service for .* does not answer",
@@ -48,7 +48,7 @@ _REMEDIES = (
     ),
     (
         r"(^|: )/.* does not answer",
-        "bring the file system of that path back, or unmount it with `umount -l`; {agent} then recovers by itself",
+        "bring its file system back, and {agent} recovers; `umount -l` helps too, but stops agents included from there",
     ),
     (
         r"took longer than maxRunSeconds",

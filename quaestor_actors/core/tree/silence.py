@@ -1,6 +1,7 @@
 """Which supervisors have not answered lately, so that their last reports may no longer be true.
 
 A supervisor reports each change by itself. So its last report holds for as long as it exists and its carrier answers.
+The same holds for the prober, which is its own carrier.
 """
 
 from __future__ import annotations
@@ -34,6 +35,8 @@ class Silence:
     """The carrier was asked, and is not late yet. A status waits for that."""
     judge_at: float | None = None
     """When time alone may change this."""
+    asked: tuple[float, float] | None = None
+    """When the carrier got the open question, and its `ProcessActivity.awake_s` then."""
 
 
 def is_due(carrier: Child, now: float) -> bool:
@@ -41,8 +44,13 @@ def is_due(carrier: Child, now: float) -> bool:
     return carrier.state is ActorState.RUNNING and now >= carrier.answered_at + FRESH_S
 
 
-def is_late(carrier: Child, now: float) -> bool:
-    """Return whether the carrier should have answered by now."""
+def needs_activity(before: Silence, carrier: Child, now: float) -> bool:
+    """Return whether `judge` needs the activity of the carrier: just after a question, and if it is late."""
+    is_new = before.asked is None or before.asked[0] != carrier.asked_at
+    return _is_late(carrier, now) or (carrier.owes_answer and is_new)
+
+
+def _is_late(carrier: Child, now: float) -> bool:
     return carrier.owes_answer and now >= carrier.asked_at + ANSWER_S
 
 
@@ -59,11 +67,15 @@ def judge(
         before: the last result.
         carrier: the actor in whose process they run.
         supervisors: those that have reported, each with the incarnation of its last report.
-        activity: what the carrier's process does, if it is late; None: it is not, or has ended.
+        activity: what the carrier's process does; None: `needs_activity` does not ask for it, or it has ended.
         now: the time.
     """
-    late = is_late(carrier, now)
-    is_working = activity is not None and activity.waits and not activity.is_blocked
+    late, asked = _is_late(carrier, now), before.asked
+    if activity is not None and (asked is None or asked[0] != carrier.asked_at):
+        asked = carrier.asked_at, activity.awake_s
+    # A carrier that starts many members mostly sleeps, while other threads and processes work for it.
+    has_worked = activity is not None and asked is not None and activity.awake_s > asked[1]
+    is_working = has_worked or (activity is not None and activity.waits and not activity.is_blocked)
     is_silent = late and (not is_working or now >= carrier.asked_at + BUSY_S)
     ended, silent = {}, {}
     for child, incarnation in supervisors:
@@ -80,7 +92,11 @@ def judge(
     if carrier.owes_answer and not is_silent:
         times.append(now + ANSWER_S if late else carrier.asked_at + ANSWER_S)
     return Silence(
-        ended=ended, silent=silent, awaits_answer=carrier.owes_answer and not late, judge_at=min(times, default=None)
+        ended=ended,
+        silent=silent,
+        awaits_answer=carrier.owes_answer and not late,
+        judge_at=min(times, default=None),
+        asked=asked,
     )
 
 

@@ -58,7 +58,7 @@ class Changes:
         """
         self._runtime = runtime
         self._secret_files: kept_secrets.Files = {}
-        self._history = History(logs / NAME)
+        self._history = History(logs / NAME, runtime=runtime)
         self._say = say
         self._fault = ""
         self._entry: Entry | None = None

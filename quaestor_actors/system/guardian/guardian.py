@@ -257,7 +257,7 @@ class Guardian:
             lost = [*(at for at in lost if at > now - LOSSES_PERIOD_S), now]
             self._pause(BACKOFF.delay_s(len(lost) - PROMPT_RESTARTS), signals)
         self._files.remove(scale_notes.NAME)
-        self._files.remove(runtime_directory.UNRESPONSIVE_LOGS_NAME)
+        self._files.remove(runtime_directory.LOGS_ERROR_NAME)
         ending = replace(self._spec, agents=(*self._spec.agents, *self._former))
         left = end_members(ending, self._agents_directory, say=self._say)
         self._limits.end()

@@ -7,6 +7,7 @@ may also be full. Then only the launcher can report it.
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -17,8 +18,8 @@ from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import (
     ADMIN_PID_NAME,
     LOCK_NAME,
+    LOGS_ERROR_NAME,
     SYSTEM_NAME,
-    UNRESPONSIVE_LOGS_NAME,
     LauncherLock,
     SystemRecord,
     system_text,
@@ -26,6 +27,7 @@ from quaestor_actors.adapters.records.runtime_directory import (
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.files import bounded, paths
 from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.files.mounts import is_on_root_disk
 
 LOOK_S = 1.0
 RETRY_S = 1.0
@@ -141,10 +143,11 @@ class RuntimeFiles:
         for fault in self._disk_faults:
             if fault not in before:
                 self._say(f"{fault}; members are kept, but their output and events may be lost or come later")
-        if self._logs is not None and str(UnresponsiveError(self._logs)) in self._disk_faults:
-            self.add(UNRESPONSIVE_LOGS_NAME, b"")
+        of_logs = next((each for each in self._disk_faults if str(self._logs) in each), "")
+        if of_logs and not is_on_root_disk(str(self._logs)):
+            self.add(LOGS_ERROR_NAME, os.fsencode(of_logs))
         else:
-            self.remove(UNRESPONSIVE_LOGS_NAME)
+            self.remove(LOGS_ERROR_NAME)
         if before and not self._disk_faults:
             self._say("the cluster's files can be written again")
 
