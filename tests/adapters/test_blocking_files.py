@@ -27,7 +27,7 @@ from quaestor_actors.adapters.alerts import program as alert_program
 from quaestor_actors.adapters.connections import tcp
 from quaestor_actors.adapters.health import plain_probes
 from quaestor_actors.adapters.machine.file_watch import FileWatch, signature_of
-from quaestor_actors.adapters.members import processes
+from quaestor_actors.adapters.members import launching, processes
 from quaestor_actors.adapters.members.start_needs import lacking
 from quaestor_actors.adapters.output.member_output import last_lines, last_words
 from quaestor_actors.adapters.output.output_file import move_output
@@ -225,11 +225,32 @@ def test__check_whose_command_cannot_be_opened__is_named_and_delays_no_other(tmp
         assert probing.expect(Health.TIMEOUT).endswith("/check does not answer")
 
 
+def test__new_probes_of_a_command_that_cannot_be_opened__start_no_further_processes(tmp_path):
+    (script := tmp_path / "check").write_text("#!/bin/sh\n")
+    script.chmod(0o700)
+
+    def check(timeout_s):
+        probe = plain_probes.CommandProbe(str(script), host_name="", port=None, environment={}, working_directory=None)
+        return asyncio.run(probe.succeeds(timeout_s=timeout_s))
+
+    with leased(script):
+        before = len(psutil.Process().children())
+        assert {check(0.2).detail for _ in range(3)} == {f"{script} does not answer"}
+        assert len(psutil.Process().children()) <= before + 1
+    assert check(20).health is Health.SERVING
+
+
 def test__start_below_a_path_that_does_not_answer__makes_no_process(tmp_path):
     (tmp_path / "share" / "web").mkdir(parents=True)
     spec = AgentSpec(agent_type="Web", executable="/bin/true", working_directory=str(tmp_path / "share" / "web"))
     with unresponsive(tmp_path / "share"), pytest.raises(SpawnError, match=r"web does not answer$"):
         spawn(spec, tmp_path / "log")
+
+
+def test__shell__inherits_no_directory_on_another_disk_that_it_does_not_need(monkeypatch):
+    monkeypatch.setattr(launching, "is_on_root_disk", lambda path: path == "/srv")
+    assert launching.for_directory({"PWD": "/mnt", "OLDPWD": "/srv"}, "/") == {"OLDPWD": "/srv"}
+    assert launching.for_directory({"PWD": "/mnt", "OLDPWD": "/mnt"}, None) == {"PWD": "/mnt"}
 
 
 def test__unwritten_history__reaches_the_next_launcher(tmp_path):

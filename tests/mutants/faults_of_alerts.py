@@ -48,8 +48,8 @@ FAULTS_OF_ALERTS = (
     Fault(
         name="alerts: members of an agent that is given up are told one by one",
         file="actors/present_troubles.py",
-        old="        if name in given_up:\n            yield on_host(one.member, host)\n        elif one.job",
-        new="        if one.job",
+        old="if name in given_up or (",
+        new="if (",
         tests=_TOLD,
     ),
     Fault(

@@ -11,7 +11,7 @@ from pathlib import Path
 from quaestor_actors import system_calls
 from quaestor_actors.adapters.alerts.outcome import NotSentError
 from quaestor_actors.adapters.machine import remote_disks
-from quaestor_actors.adapters.members.launching import without_secrets
+from quaestor_actors.adapters.members.launching import for_directory, without_secrets
 from quaestor_actors.core.alerts.message import Message, to_document
 
 _IN_ENVIRONMENT = ("id", "action", "kind", "cluster", "host", "summary")
@@ -33,6 +33,7 @@ def run(command: Sequence[str], message: Message) -> None:
         NotSentError: it cannot be started, or ends with another code than 0.
     """
     variables = {f"QUAESTOR_ALERT_{name.upper()}": getattr(message, name) for name in _IN_ENVIRONMENT}
+    directory = _choose_directory()
     # A process that the program leaves behind would keep a pipe open.
     with os.fdopen(system_calls.memfd_create("errors"), "w+b") as errors:
         try:
@@ -41,8 +42,8 @@ def run(command: Sequence[str], message: Message) -> None:
                 input=json.dumps(to_document(message)).encode(),
                 stdout=subprocess.DEVNULL,
                 stderr=errors,
-                env={**without_secrets(os.environ), **variables},
-                cwd=_choose_directory(),
+                env={**for_directory(without_secrets(os.environ), directory), **variables},
+                cwd=directory,
                 check=False,
             )
         except OSError as error:

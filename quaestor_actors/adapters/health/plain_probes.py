@@ -38,7 +38,7 @@ from quaestor_actors.adapters.connections.tcp import LINE_LIMIT, cause_of, conne
 from quaestor_actors.adapters.connections.tls import client_context
 from quaestor_actors.adapters.health.grpc_health import HealthReport
 from quaestor_actors.adapters.machine import spawning
-from quaestor_actors.adapters.members.launching import without_secrets
+from quaestor_actors.adapters.members.launching import for_directory, without_secrets
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.placeholders import filled
@@ -404,6 +404,10 @@ def _judge_status_line(path: str, line: bytes) -> Verdict:
     return Verdict(health=health, detail=brief(f"GET {path} is answered with status {status}"))
 
 
+_late_starts: dict[tuple[str, str | None], tuple[bounded.Call[subprocess.Popen[bytes]], str]] = {}
+"""By command and directory, each with the path that it waits for. A failing member gets a new probe for each check."""
+
+
 class CommandProbe:
     """Runs one command for each check, never twice at the same time. Belongs to one asyncio loop."""
 
@@ -433,7 +437,7 @@ class CommandProbe:
         self._working_directory = working_directory
         self._links = links
         self._run: _RunningCommand | None = None
-        self._starting: bounded.Call[subprocess.Popen[bytes]] | None = None
+        self._is_starting = False
         self._awaited = ""
         """The path that the start has touched last."""
 
@@ -446,7 +450,7 @@ class CommandProbe:
                 self._run = _RunningCommand(await self._start_on_thread())
                 await self._run.ended.wait()
         except TimeoutError:
-            if self._starting is not None:
+            if self._is_starting:
                 return Verdict(health=Health.TIMEOUT, detail=brief(str(UnresponsiveError(self._awaited))))
             return Verdict(health=Health.TIMEOUT, detail=f"the command did not end within {timeout_s:g} s")
         except (OSError, ValueError) as error:
@@ -457,16 +461,20 @@ class CommandProbe:
         return _judge_command(self._run)
 
     async def _start_on_thread(self) -> subprocess.Popen[bytes]:
-        """Start the command. A start that has outlasted the last check ends first, so threads do not pile up."""
-        if self._starting is not None:
-            await _await_end(self._starting)
-        call = self._starting = bounded.Call(self._start)
+        """Start the command. A start that has outlasted its check ends first, so processes do not pile up."""
+        key, self._is_starting = (self._command, self._working_directory), True
+        if (late := _late_starts.get(key)) is not None:
+            self._awaited = late[1]
+            await _await_end(late[0])
+            _late_starts.pop(key, None)
+        call = bounded.Call(self._start)
         try:
             await _await_end(call)
         except asyncio.CancelledError:
             call.abandon(_discard)
+            _late_starts[key] = call, self._awaited
             raise
-        self._starting = None
+        self._is_starting = False
         return call.result()
 
     def _start(self) -> subprocess.Popen[bytes]:
@@ -487,7 +495,7 @@ class CommandProbe:
             stderr=subprocess.STDOUT,
             bufsize=0,
             env={
-                **without_secrets(os.environ),
+                **for_directory(without_secrets(os.environ), directory),
                 **{name: followed(value, moved) for name, value in self._environment.items()},
             },
             cwd=directory,

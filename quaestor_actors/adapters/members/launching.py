@@ -38,6 +38,7 @@ from quaestor_actors.errors import SpawnError
 from quaestor_actors.files import bounded, paths
 from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.folder_names import followed, moved_away, replaced_current_folder
+from quaestor_actors.files.mounts import is_on_root_disk
 
 _NOT_INHERITED = frozenset({STORE_PASSWORD_VARIABLE, MEMBER_VARIABLE})
 _STDERR = 2
@@ -146,6 +147,16 @@ def without_secrets(environment: Mapping[str, str]) -> Mapping[str, str]:
     return {name: value for name, value in without_names(environment).items() if name not in _NOT_INHERITED}
 
 
+def for_directory(environment: Mapping[str, str], directory: str | None) -> Mapping[str, str]:
+    """Return what a process inherits that starts in a directory; None: in the current one.
+
+    A shell looks at the directories in `PWD` and `OLDPWD`, and would wait for a dead mount that it does not need.
+    """
+    names = ("OLDPWD",) if directory is None else ("PWD", "OLDPWD")
+    hazards = [name for name in names if name in environment and not is_on_root_disk(environment[name])]
+    return {name: value for name, value in environment.items() if name not in hazards} if hazards else environment
+
+
 def _variables(
     spec: LaunchSpec, account: Account | None, *, mark: str, port: int | None, environment: Mapping[str, str]
 ) -> dict[str, str]:
@@ -162,7 +173,7 @@ def _variables(
 
 
 def _inherited(spec: LaunchSpec, environment: Mapping[str, str]) -> Mapping[str, str]:
-    kept = without_secrets(environment)
+    kept = for_directory(without_secrets(environment), spec.working_directory)
     if spec.agent_type != KEY_VALUE_STORE:
         return kept
     try:
