@@ -120,7 +120,8 @@ class RuntimeFiles:
             self._say(f"restored after it was removed or changed: {', '.join(map(str, missing))}")
         # `_look_at_disks` reports a directory that does not answer.
         with suppress(UnresponsiveError):
-            if self._logs is not None and not paths.is_folder(self._logs):
+            # The history may have created it again first.
+            if self._logs is not None and not (self._has_logs and paths.is_folder(self._logs)):
                 self._make_logs(self._logs)
         if now >= self._disks_at:
             self._disks_at = now + DISKS_S
