@@ -90,6 +90,8 @@ def test__log_cannot_be_created__member_starts_and_its_output_comes_later(tmp_pa
 def test__read_only_disk_without_the_folder__cluster_runs_and_its_tree_can_be_replaced(tmp_path: Path) -> None:
     with talking(tmp_path, TALKER, "size=1m", before='mount -o remount,ro "$1"') as cluster:
         cluster.wait_for_output("Read-only file system")
+        # The history reports that first. Only a launcher that has missed the directory reports its return.
+        cluster.wait_for_output("members are kept, and their output waits in memory")
         root = cluster.actor_pid("root")
         os.kill(root, signal.SIGKILL)
         wait_until(lambda: cluster.actor_is_replaced("root", root), what="another tree")
