@@ -473,6 +473,10 @@ class CommandProbe:
         except asyncio.CancelledError:
             call.abandon(_discard)
             _late_starts[key] = call, self._awaited
+            # The command may run already, and must have ended when the probes are closed.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(KILL_WAIT_S):
+                    await _await_end(call)
             raise
         self._is_starting = False
         return call.result()
