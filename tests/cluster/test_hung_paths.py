@@ -104,6 +104,7 @@ def test__directory_or_program_hangs__only_its_agent_waits_and_recovers(cluster,
     if not is_killable:
         assert_down_works(cluster)
         return
+    assert f"of {cluster.name} cannot start: {share}" in cluster.run("doctor").stdout
     mounts.detach(share)
     assert cluster.run("wait", "--timeout", "40").returncode == 0
     assert {each["failed_starts"] for each in members(cluster).values()} == {0}

@@ -207,15 +207,14 @@ def _failing(directory: Path, tree: TreeView) -> Iterator[Finding]:
             where=directory.name,
             remedy=f"{shlex.join(('quaestor', 'events', '--cluster', directory.name))} shows whether it is replaced",
         )
-    for agent in tree.agents:
-        if agent.phase == "waiting" and agent.reason.endswith("does not answer"):
-            yield Finding(
-                check="members",
-                severity=Severity.ERROR,
-                what=f"{agent.agent} of {directory.name} cannot start members: {agent.reason}",
-                where=directory.name,
-                remedy=f"see {shlex.join(('quaestor', 'explain', agent.agent, '--cluster', directory.name))}",
-            )
+    if waiting := [each for each in tree.members if each.state == "pending" and "does not answer;" in each.reason]:
+        yield Finding(
+            check="members",
+            severity=Severity.ERROR,
+            what=f"{named([each.member for each in waiting])} of {directory.name} cannot start: {waiting[0].reason}",
+            where=directory.name,
+            remedy=f"see {shlex.join(('quaestor', 'explain', waiting[0].member, '--cluster', directory.name))}",
+        )
     failing = [member.member for member in tree.members if member.state in _FAILING]
     if failing:
         yield Finding(
