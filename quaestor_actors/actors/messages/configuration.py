@@ -32,6 +32,8 @@ class ConfigurationRequest(Crossing):
     """Configuration files by name, to be written into the folder of that host; others stay as they are there."""
     only_plans: bool = False
     """Change nothing, and return the plan."""
+    digest: str = ""
+    """That of the plan that the operator has confirmed; empty: any plan will do."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,6 +47,8 @@ class ConfigurationReply(Crossing):
     """The changes that the host would make, if the request was for a plan."""
     number: int = 0
     """The number of the configuration in the history of that host; 0: the request was for a plan."""
+    is_outdated: bool = False
+    """The request was refused because the plan is no longer the confirmed one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -289,6 +289,8 @@ class ConfigurationView(Crossing):
     """How many members of each changed agent have it, until an operator decides; empty: all get it."""
     differs: str = ""
     """Why the files are not in force, for people; empty: they are."""
+    step: str = ""
+    """The step of the change that is under way, for people; empty: there is none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -40,10 +40,17 @@ class Action(Crossing):
     """The reason, for people: the values that change. It goes into logs, so it contains no secrets."""
     changes: tuple[Change, ...] = ()
     """The same for programs, complete, and without secrets, too."""
+    step: int = 0
+    """The step of the change in which it begins, from 1; 0: it happens at once."""
+    effect: str = ""
+    """What clients or data notice of it, for people."""
+    has_gap: bool = False
+    """A process that serves stops before the next one serves."""
 
     def __str__(self) -> str:
         """Return a line for people."""
-        return f"{self.verb:8} {self.subject}: {self.detail}"
+        remarks = ": ".join(filter(None, (f"step {self.step}" if self.step else "", self.effect)))
+        return f"{self.verb:8} {self.subject}: {self.detail}{f' ({remarks})' if remarks else ''}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,6 +60,10 @@ class Plan(Crossing):
     actions: tuple[Action, ...] = ()
     refusal: str | None = None
     """None: the cluster can carry out the plan."""
+    steps: tuple[str, ...] = ()
+    """The steps in their order, for people; none: all actions happen at once."""
+    digest: str = ""
+    """Stands for both configurations and all actions; empty: the host is of an earlier version."""
 
 
 def diff(old: ClusterSpec, new: ClusterSpec) -> Plan:
