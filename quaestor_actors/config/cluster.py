@@ -388,9 +388,10 @@ def _check_ports(
 
 def _specs(agents: tuple[AgentSection, ...], etcd: EtcdAgent | None, context: _Context) -> tuple[AgentSpec, ...]:
     depends_on = check_dependencies(agents, context.report, hosts=context.hosts.names)
+    one_off = {name for targets in depends_on.values() for name, until in targets if until is Condition.COMPLETED}
     specs = []
     for agent in agents:
-        check_job(agent, context.report)
+        check_job(agent, context.report, is_one_off=agent.agent_type in one_off)
         if not agent.is_builtin_balancer:
             check_store_keys(agent, context.report, may_be_pinned=True)
         if not agent.is_builtin_balancer and "schedule" not in agent.section.entries:

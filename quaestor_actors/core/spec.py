@@ -287,6 +287,10 @@ class AgentSpec:
     """The most processors that each member with all its children keeps busy, e.g. 0.5; None: no limit."""
     limit_places: tuple[tuple[str, str], ...] = field(default=(), compare=False)
     """The keys of these two limits, each with its place in the file. Only a launcher knows whether it may set them."""
+    never_run_twice: bool = False
+    """A member's process ends before its next one starts, because both would use the same data."""
+    max_run_s: float | None = None
+    """How long a one-off step may run in a change; None: the default. A job has its limit in `job`."""
 
     @property
     def is_builtin_balancer(self) -> bool:

@@ -25,12 +25,22 @@ def check_job_count(agents: Iterable[AgentSection], report: Report) -> None:
         report.fault(jobs[MAX_JOBS].key, f"a cluster can have {MAX_JOBS} jobs, and this one has {len(jobs)}")
 
 
-def check_job(agent: AgentSection, report: Report) -> None:
-    """Report keys of a job on a service, and keys of a service on a job."""
+def check_job(agent: AgentSection, report: Report, *, is_one_off: bool) -> None:
+    """Report keys of a job on a service, and keys of a service on a job.
+
+    Args:
+        agent: the agent as the file gives it.
+        report: takes the errors.
+        is_one_off: another agent depends on it with `completed`.
+    """
     section = agent.section
     if "schedule" not in section.entries:
         for key in () if "schedule" in section.broken else JOB_KEYS & section.entries.keys():
-            report.fault(section.entries[key].key, "only a job has this key; add schedule, or remove this")
+            if key != "maxRunSeconds":
+                report.fault(section.entries[key].key, "only a job has this key; add schedule, or remove this")
+            elif not is_one_off:
+                remedy = "add schedule, let another agent depend on this one with completed, or remove this"
+                report.fault(section.entries[key].key, f"only a job or a one-off step has this key; {remedy}")
         return
     if agent.agent_type in {KEY_VALUE_STORE, LOAD_BALANCER}:
         report.fault(section.entries["schedule"].key, f"{agent.agent_type} runs all the time; remove this")

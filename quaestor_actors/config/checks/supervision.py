@@ -23,6 +23,9 @@ def check_supervision(agent: AgentSection, report: Report) -> None:
     section, keys = agent.section, agent.section.keys
     if "periodSeconds" in section.entries and "intensity" not in section.entries.keys() | section.broken:
         report.fault(section.place_of("periodSeconds"), "needs intensity, the number of restarts within the period")
+    if keys.never_run_twice and keys.max_surge:
+        message = "contradicts neverRunTwice: a successor is a second process of its member; remove one of them"
+        report.fault(section.place_of("maxSurge"), message)
     if keys.restart is RestartType.PERMANENT and "restart" not in section.broken:
         _check_ends(section, report)
     is_complete = not section.broken & {"backoffInitialSeconds", "backoffMaxSeconds"}

@@ -10,7 +10,7 @@ import yaml
 from quaestor_actors.config.keys.models import JOB_KEYS, PROBE_KEYS, SERVICE_KEYS, AgentKeys
 from quaestor_actors.config.keys.sections import read_section
 from quaestor_actors.config.yaml.lists import as_list
-from quaestor_actors.config.yaml.values import is_null
+from quaestor_actors.config.yaml.values import is_null, truth_in
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
 
 if TYPE_CHECKING:
@@ -65,6 +65,8 @@ def _unfit(own: Mapping[str, KeyEntry], defaults: Mapping[str, KeyEntry]) -> set
     probe = _text(own.get("probe") or defaults.get("probe")).lower()
     unfit = {key for key, needed in PROBE_KEYS.items() if probe != needed}
     unfit |= SERVICE_KEYS if "schedule" in given else JOB_KEYS
+    if truth_in(_text(own.get("neverRunTwice"))) is True:
+        unfit.add("maxSurge")
     if "floating" in given:
         unfit |= {"hosts", "processCount", "clusterShutdownAction"}
     if given & {"hosts", "processCount"}:

@@ -102,8 +102,8 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
         ),
         "dependsOn": (
             "The agents that must be ready first: `{Db: serving}`. `serving`: every member serves. `started`:"
-            " every member has a process or has completed. `completed`: every member has exited normally. A "
-            "list means `serving`. Agents stop in reverse order."
+            " every member has a process or has completed. `completed`: every member has exited normally, "
+            "which makes that agent a one-off step. A list means `serving`. Agents stop in reverse order."
         ),
         "probe": "The kind of health check: `grpc`, `tcp`, `http`, `exec` or `none`. Default: grpc.",
         "serviceNames": (
@@ -190,6 +190,10 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
             "How many members may have a successor at once. 0: members stop first. Default: `maxUnavailable`;"
             " 0 for members that are not `permanent` or have `probe: none`."
         ),
+        "neverRunTwice": (
+            "A member's process ends before its next one starts, so it never has a successor. For databases, "
+            "queues and other programs that need their data for themselves. Default: false."
+        ),
         "settleSeconds": "How long the first successor must serve before the others follow. Default: 5.",
         "logMaxMegabytes": "The size at which a member's log is rotated. 0: never. Default: 10.",
         "logFiles": "How many rotated files are kept. Default: 5.",
@@ -214,7 +218,10 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
             "For a run that is due while the last one still runs: `skip` drops it, `queue` runs it "
             "afterwards, `replace` stops the last one first. Default: skip."
         ),
-        "maxRunSeconds": "The cluster stops a run that takes longer, and counts it as failed. Default: no limit.",
+        "maxRunSeconds": (
+            "The cluster stops a run that takes longer, and counts it as failed. A one-off step may have it "
+            "too, for its run in a change. Default: no limit; 3600 for a one-off step."
+        ),
         "endpoints": "Further endpoints of the same etcd, `[host:port, ...]`. quaestor uses the first that answers.",
         "peerPort": "The port at which the members of etcd reach each other. Default: the first of `ports`, plus 1.",
         "dataDirectory": (

@@ -302,6 +302,7 @@ class AgentKeys(Keys):
     recycling_memory_megabytes: Megabytes = 0
     max_unavailable: SomeProcesses = 1
     max_surge: ProcessCount | None = None
+    never_run_twice: Truth = False
     settle_seconds: Seconds = 5.0
 
     schedule: Schedule | None = None
@@ -332,7 +333,7 @@ PROBE_KEYS: Final = {"probePath": ProbeKind.HTTP, "probeCommand": ProbeKind.EXEC
 """The keys that belong to one kind of health check."""
 
 JOB_KEYS: Final = frozenset({"timeZone", "missedRuns", "overlappingRuns", "maxRunSeconds"})
-"""The keys of an agent that need `schedule`."""
+"""The keys of an agent that need `schedule`. A one-off step may have `maxRunSeconds` too."""
 
 SERVICE_KEYS: Final = frozenset(
     {
@@ -343,6 +344,7 @@ SERVICE_KEYS: Final = frozenset(
         *("restart", "strategy", "intensity", "periodSeconds", "autoShutdown", "significant", "essential"),
         *("backoffInitialSeconds", "backoffFactor", "backoffMaxSeconds", "backoffJitter", "stableSeconds"),
         *("recyclingIntervalHours", "recyclingMemoryMegabytes", "maxUnavailable", "maxSurge", "settleSeconds"),
+        "neverRunTwice",
     }
 )
 """The keys of an agent that have no meaning beside `schedule`."""

@@ -63,6 +63,7 @@ _KEYS: Final = {
     "metrics": "prometheus",
     "missedRuns": "catchup persistent",
     "name": "clustername",
+    "neverRunTwice": "exclusive singleinstance singleton",
     "notify": "alert alerting alerts notification notifications webhooks",
     "overlappingRuns": "concurrencypolicy overlap",
     "periodSeconds": "startlimitinterval startlimitintervalsec",

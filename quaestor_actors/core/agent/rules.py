@@ -51,7 +51,7 @@ def max_surge_of(agent: AgentSpec) -> int:
     Two processes at the same time may do harm: floating members run once in all hosts together, a store has its data
     for itself, and a job would be done twice. Without a health check a successor proves nothing.
     """
-    if agent.floating is not None or agent.agent_type == KEY_VALUE_STORE:
+    if agent.never_run_twice or agent.floating is not None or agent.agent_type == KEY_VALUE_STORE:
         return 0
     if agent.recycling.max_surge is not None:
         return agent.recycling.max_surge

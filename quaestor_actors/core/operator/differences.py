@@ -211,6 +211,8 @@ KEYS: Final[Mapping[type, Mapping[str, Key]]] = {
         "secrets": ("envFile", _file_variables),
         "missing_env_file": "missing envFile",
         "job": "",
+        "never_run_twice": "neverRunTwice",
+        "max_run_s": "maxRunSeconds",
     },
     JobSpec: {
         "schedule": "schedule",
