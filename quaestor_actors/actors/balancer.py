@@ -13,6 +13,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.messages.balancer import BalancerChanged, ListLoads, ListXdsClients, StartBalancer
+from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import LoadsReply, XdsClientsReply
 from quaestor_actors.actors.messages.registry import RegistryChanged
 from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
@@ -64,6 +65,9 @@ class BalancerActor(ProcessActor):
                 self.send(message.reply_to, LoadsReply(request_id=message.request_id, loads=self._loads(message)))
             case ListXdsClients():
                 self._list_xds_clients(message)
+            case OffersRequest():
+                objections = self._balancer.find_objections(message.questions)
+                self.send(sender, OffersReply(request_id=message.request_id, objections=objections))
             case Stop():
                 self._balancer.drain(DRAIN_GRACE_S)
                 self._balancer.stop()

@@ -28,6 +28,7 @@ from quaestor_actors.actors.messages.hosts import (
     StartHosts,
 )
 from quaestor_actors.actors.messages.observer import ObservationReply, ObservationRequest, UsageReply, UsageRequest
+from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest, merge_objections
 from quaestor_actors.actors.messages.operator import (
     CommandReply,
     LoadsReply,
@@ -53,6 +54,8 @@ POLL_S = 5.0
 
 RING_NAME = "hosts.events"
 
+_Request = HostsRequest | FindElsewhere | OffersRequest
+
 _SINCE_VERSION_2 = {
     ConfigurationRequest: "takes no configuration from other hosts; run `quaestor apply` there",
     XdsClientsRequest: "serves no xDS",
@@ -61,12 +64,18 @@ _SINCE_VERSION_2 = {
 }
 """Requests that version 1 of the messages does not have, and what a host of such a version does, for people."""
 
+_OFFERS_VERSION = 3
+"""The first version of the messages in which a host answers an `OffersRequest`."""
+
+GREETING_S = 2.0
+"""A host that has not greeted so long after this actor's start is down."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _PendingRequest:
     """A request that some hosts have not answered yet."""
 
-    request: HostsRequest | FindElsewhere
+    request: _Request
     reply_to: ActorAddress
     inquiry: Inquiry
 
@@ -102,7 +111,9 @@ class HostsActor(ProcessActor):
                 self._send_records(request, message.reply_to)
             case PassedOn(request=FindElsewhere() as request):
                 self._find(request, message.reply_to)
-            case StatusReply() | CommandReply() | ScaleReply() | LoadsReply() | ConfigurationReply():
+            case PassedOn(request=OffersRequest() as request):
+                self._inquire(request, {host.name: request for host in self._hosts_with_offers()}, message.reply_to)
+            case StatusReply() | CommandReply() | ScaleReply() | LoadsReply() | ConfigurationReply() | OffersReply():
                 self._take_answer(message)
             case EventsReply() | OutputReply() | Located() | XdsClientsReply() | ObservationReply() | UsageReply():
                 self._take_answer(message)
@@ -205,7 +216,18 @@ class HostsActor(ProcessActor):
         others = [name for name in self._membership.hosts if name != self._own]
         return [name for name in others if request.host in {"", name}]
 
-    def _inquire(self, request: HostsRequest | FindElsewhere, asks: dict[str, Any], reply_to: ActorAddress) -> None:
+    def _hosts_with_offers(self) -> list[Host]:
+        """Return the other hosts that have to say what their balancers offer: those that are there, and can do so."""
+        now, found = self.outside.clock(), []
+        for host in self._membership.hosts.values():
+            # Without a root and with a reason, it has no version of the messages in common with this host.
+            is_there = host.state is HostState.JOINED and (host.root is not None or not host.reason)
+            may_greet = host.state is HostState.AWAITED and now < host.since + GREETING_S
+            if may_greet or (is_there and host.newest >= _OFFERS_VERSION):
+                found.append(host)
+        return found
+
+    def _inquire(self, request: _Request, asks: dict[str, Any], reply_to: ActorAddress) -> None:
         self._last_number += 1
         roots = {self._own: self.parent} | self._membership.reachable()
         reached = [name for name in asks if name in roots and self._understands(name, asks[name])]
@@ -238,6 +260,8 @@ class HostsActor(ProcessActor):
             pending = self._pending.pop(number)
             if isinstance(pending.request, FindElsewhere):
                 self.send(pending.reply_to, self._located(pending.request, pending.inquiry.answers))
+            elif isinstance(pending.request, OffersRequest):
+                self.send(pending.reply_to, self._merge_offers(pending.request, pending.inquiry.answers))
             else:
                 self.send(pending.reply_to, self._reply(pending.request, pending.inquiry.answers))
         self.wake_at("questions", min((pending.inquiry.deadline for pending in self._pending.values()), default=None))
@@ -252,6 +276,18 @@ class HostsActor(ProcessActor):
         if (found := answers.get(name)) is not None:
             return replace(found, request_id=request.request_id)
         return Located(request_id=request.request_id, name=request.name, standing=standing)
+
+    def _merge_offers(self, request: OffersRequest, answers: Mapping[str, OffersReply]) -> OffersReply:
+        count, found = len(request.questions), []
+        for host in self._hosts_with_offers():
+            if (answer := answers.get(host.name)) is not None:
+                found.append((f"on {host.name}, ", answer.objections))
+            else:
+                silence = (
+                    host.reason if host.state is HostState.AWAITED else self._why_no_answer(host, request, PATIENCE_S)
+                )
+                found.append((f"host {host.name}: ", (silence,) * count))
+        return OffersReply(request_id=request.request_id, objections=merge_objections(count, found))
 
     def _reply(self, request: HostsRequest, answers: Mapping[str, Any]) -> HostsReply:
         # Trees may be large, and only a status request needs them.

@@ -19,6 +19,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor, TreeActor
 from quaestor_actors.actors.carrier import CarriedActor
+from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import RegistryReply
 from quaestor_actors.actors.messages.registry import (
     STATIC_OWNER,
@@ -41,7 +42,7 @@ from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.adapters.records.lease_file import LeaseFile, RememberedLease
 from quaestor_actors.adapters.records.takeovers import may_take_over
 from quaestor_actors.core.location import Location, Registration, join_address
-from quaestor_actors.core.registry import local_registry, location_key, registrar
+from quaestor_actors.core.registry import local_registry, location_key, registrar, store_followers
 from quaestor_actors.core.registry.local_registry import Registry
 from quaestor_actors.core.registry.owner_record import Owner
 from quaestor_actors.core.registry.registrar import store_state
@@ -129,6 +130,10 @@ class _AnyRegistry(TreeActor):
             case ListRegistrations():
                 self._list_requests.append(message)
                 self._answer_lists()
+            case OffersRequest():
+                now = self.outside.clock()
+                objections = (store_followers.find_objection(self._registrar, each, now) for each in message.questions)
+                self.send(sender, OffersReply(request_id=message.request_id, objections=tuple(objections)))
             case Stop():
                 self._stopping = True
                 self.wake_at("last writes", self.outside.clock() + LAST_WRITES_S)

@@ -13,7 +13,7 @@ from typing import Any, TypeGuard
 CAPABILITY = "Quaestor Protocol"
 """The capability of an actor system that has the oldest and the newest message version that it understands."""
 
-OLDEST, NEWEST = 1, 2
+OLDEST, NEWEST = 1, 3
 """The message versions that this code understands. Every change but a new field with a default increases NEWEST."""
 
 SPOKEN = (OLDEST, NEWEST)

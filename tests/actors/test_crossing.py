@@ -20,6 +20,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages import configuration as configuration_messages
 from quaestor_actors.actors.messages import observer as observer_messages
+from quaestor_actors.actors.messages import offers as offers_messages
 from quaestor_actors.actors.messages import operator as operator_messages
 from quaestor_actors.actors.messages import records as records_messages
 from quaestor_actors.actors.messages import status as status_messages
@@ -65,6 +66,8 @@ BETWEEN_HOSTS = (
     observer_messages.ObservationReply,
     observer_messages.UsageRequest,
     observer_messages.UsageReply,
+    offers_messages.OffersRequest,
+    offers_messages.OffersReply,
     user_actor_messages.FindHere,
     user_actor_messages.Located,
     user_actor_messages.Letter,
@@ -293,8 +296,8 @@ def test__unreadable_message__is_refused_with_a_line(payload: bytes, why: str) -
         (None, ""),
         ((1, 1), ""),
         ((1, 2), ""),
-        ((3, 3), "speaks version 3 of the messages between hosts, this one 1 to 2"),
-        ((3, 4), "speaks versions 3 to 4 of the messages between hosts, this one 1 to 2"),
+        ((4, 4), "speaks version 4 of the messages between hosts, this one 1 to 3"),
+        ((4, 5), "speaks versions 4 to 5 of the messages between hosts, this one 1 to 3"),
         ("nonsense", ""),
     ],
 )

@@ -13,7 +13,7 @@ from thespian.actors import Actor, ActorSystemConventionUpdate
 from thespian.system.simpleSystemBase import PendingSend
 from thespian.system.transport.TCPTransport import TCPTransport
 
-from quaestor_actors.actors.hosts import HostsActor
+from quaestor_actors.actors.hosts import GREETING_S, HostsActor
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.hosts import (
@@ -24,13 +24,15 @@ from quaestor_actors.actors.messages.hosts import (
     PassedOn,
     StartHosts,
 )
+from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest, XdsClientsRequest
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import Identity
 from quaestor_actors.actors.messages.view import HostView, TreeView
-from quaestor_actors.core.crossing import CAPABILITY
+from quaestor_actors.core.crossing import CAPABILITY, SPOKEN
 from quaestor_actors.core.hosts.membership import FAREWELL, HOST, ROOT
+from quaestor_actors.core.offer_question import OfferQuestion
 from quaestor_actors.core.spec import HostSpec
 
 NAMES = ("a1", "a2", "a3")
@@ -59,6 +61,9 @@ class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
                 self.send(sender, StatusReply(request_id=message.request_id, tree=tree))
             case CommandRequest():
                 self.send(sender, CommandReply(request_id=message.request_id, members=message.selectors, unknown=()))
+            case OffersRequest():
+                objections = tuple("withheld" if each.service == self.name else "" for each in message.questions)
+                self.send(sender, OffersReply(request_id=message.request_id, objections=objections))
 
 
 class World:
@@ -105,6 +110,15 @@ class World:
         self.system.send(self.hosts, PassedOn(request=request, reply_to=external))
         self.settle()
         return request.request_id
+
+    def find_objections(self, *services: str) -> tuple[str, ...]:
+        """Ask about services. Each host objects to the one with its own name."""
+        request = OffersRequest(request_id="", questions=tuple(OfferQuestion(service=s, address="") for s in services))
+        external = self.system._base.actorRegistry["System:ExternalRequester"].address
+        self.system.send(self.hosts, PassedOn(request=request, reply_to=external))
+        self.settle()
+        self.pass_time(PATIENCE_S)
+        return [one for one in self.system.heard if isinstance(one, OffersReply)][-1].objections
 
     def reply(self, request_id: str) -> HostsReply | None:
         found = [one for one in self.system.heard if isinstance(one, HostsReply) and one.request_id == request_id]
@@ -227,7 +241,7 @@ def test__host_that_speaks_another_version__is_reported_and_gets_no_requests(wor
     world.heard("a3", **{CAPABILITY: (7, 8)})
     Root.asked.clear()
     views = world.views(world.ask((EVERY_HOST, STATUS)))
-    reason = "speaks versions 7 to 8 of the messages between hosts, this one 1 to 2"
+    reason = "speaks versions 7 to 8 of the messages between hosts, this one 1 to 3"
     assert (views["a3"].state, views["a3"].is_current, views["a3"].reason) == ("joined", False, reason)
     assert {name for name, _ in Root.asked} == {"a1", "a2"}
     assert views["a2"].is_current
@@ -261,3 +275,29 @@ def test__host_of_the_first_release__gets_no_later_request__and_is_named(
     assert {name for name, _ in Root.asked} == {"a1", "a2"}
     assert views["a2"].reason == "does not answer within 1 s"
     assert reason in views["a3"].reason
+
+
+def test__offers__each_other_host_that_is_there_has_to_agree(world: World) -> None:
+    for name in ("a2", "a3"):
+        world.heard(name, **{CAPABILITY: SPOKEN})
+    assert world.find_objections("a1", "a2", "a3") == ("", "on a2, withheld", "on a3, withheld")
+    Root.silent = {"a3"}
+    assert world.find_objections("Web") == ("host a3: does not answer within 1 s",)
+    world.heard("a3", **{CAPABILITY: SPOKEN, ROOT: None})
+    assert world.find_objections("Web") == ("host a3: its root is being started",)
+    world.heard("a3", there=False)
+    assert world.find_objections("Web") == ("",)
+
+
+@pytest.mark.parametrize("versions", [(1, 2), (7, 8)])
+def test__offers__a_host_that_cannot_answer_is_not_asked(world: World, versions: tuple[int, int]) -> None:
+    world.heard("a2", **{CAPABILITY: versions})
+    assert world.find_objections("a2") == ("",)
+    assert ("a2", "OffersRequest") not in Root.asked
+
+
+def test__offers__a_new_actor_waits_for_the_first_greetings(world: World) -> None:
+    restarted = World(world.system, world.folder)
+    assert restarted.find_objections("Web") == ("host a2: not heard yet",)
+    restarted.pass_time(GREETING_S)
+    assert restarted.find_objections("Web") == ("",)

@@ -92,7 +92,7 @@ def test__host_of_another_minor_version__works_with_the_others(tmp_path: Path, t
             ("actors/root/view.py", r"= package_version\(\)", "= '0.99.0'"),
             ("cli/drawing/status.py", r'        "scaled": [^\n]*\n', ""),
             ("cli/drawing/status.py", r", \*_scaled\(trees\)", ""),
-            ("core/crossing.py", r"OLDEST, NEWEST = 1, 2", "OLDEST, NEWEST = 1, 3"),
+            ("core/crossing.py", r"OLDEST, NEWEST = 1, 3", "OLDEST, NEWEST = 1, 4"),
         ),
     )
     run_by(second, tmp_path / "other")
@@ -111,14 +111,14 @@ def test__host_of_another_minor_version__works_with_the_others(tmp_path: Path, t
 def test__host_of_an_incompatible_version__is_reported(tmp_path: Path, two: list[HostCluster]) -> None:
     first, second = two
     make_version(
-        tmp_path / "other", messages=(("core/crossing.py", r"OLDEST, NEWEST = 1, 2", "OLDEST, NEWEST = 3, 4"),)
+        tmp_path / "other", messages=(("core/crossing.py", r"OLDEST, NEWEST = 1, 3", "OLDEST, NEWEST = 4, 5"),)
     )
     run_by(second, tmp_path / "other")
     for host in two:
         host.launch(wait_for="members serve")
-    speaks = "speaks versions 3 to 4 of the messages between hosts, this one 1 to 2"
+    speaks = "speaks versions 4 to 5 of the messages between hosts, this one 1 to 3"
     wait_until(lambda: first.hosts()["a2"]["reason"] == speaks, PATIENCE_S, "the first host to tell")
-    speaks = "speaks versions 1 to 2 of the messages between hosts, this one 3 to 4"
+    speaks = "speaks versions 1 to 3 of the messages between hosts, this one 4 to 5"
     wait_until(lambda: second.hosts()["a1"]["reason"] == speaks, PATIENCE_S, "the second host to tell")
     answer = first.run("restart", "Sleeper/1@a2")
     assert answer.returncode != 0

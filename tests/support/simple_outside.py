@@ -31,9 +31,12 @@ from quaestor_actors.adapters.members.floating_processes import FloatingProcesse
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.output.file_watch import FileWatch
 from quaestor_actors.core.agent.launch import LaunchSpec
-from quaestor_actors.core.balancing.live_view import LocationOffered, Offering
+from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, LocationOffered, Offering, ServiceLocations
+from quaestor_actors.core.balancing.load import LoadReport
+from quaestor_actors.core.balancing.objections import Protocols, find_objection
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.offer_question import OfferQuestion
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.registry.owner_record import Owner
 from quaestor_actors.core.registry.registrar_state import Event
@@ -277,6 +280,7 @@ class RecordingBalancer:
     ) -> None:
         self.known: dict[Location, Registration] = {}
         self.clients: tuple[XdsClient, ...] = ()
+        self.withholds: Callable[[Registration], bool] = lambda _: False
         self._spec = spec
         self._on_notice = on_notice
         world.balancers.append(self)
@@ -322,6 +326,16 @@ class RecordingBalancer:
         for registration in added:
             self.known[registration.location] = registration
             self._on_notice(LocationOffered(registration=registration))
+
+    def find_objections(self, questions: Iterable[OfferQuestion]) -> tuple[str, ...]:
+        """Every location is offered, unless `withholds` says otherwise."""
+        entries: dict[tuple[str, str], dict[Location, LiveEntry]] = {}
+        for location, registration in self.known.items():
+            entry = LiveEntry(registration=registration).with_health(Health.SERVING, "")
+            report = LoadReport(request_capacity=0 if self.withholds(registration) else 1, current_requests=0)
+            entries.setdefault((location.scope, location.service_name), {})[location] = entry.with_report(report, now=0)
+        view = LiveView(services={key: ServiceLocations().with_exactly(found) for key, found in entries.items()})
+        return tuple(find_objection(view, question, Protocols()) for question in questions)
 
     def drain(self, grace_s: float) -> None:
         """There are no clients."""

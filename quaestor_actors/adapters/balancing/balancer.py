@@ -16,7 +16,7 @@ import random
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
@@ -60,9 +60,11 @@ from quaestor_actors.core.balancing.live_view import (
     handed_out_elsewhere,
 )
 from quaestor_actors.core.balancing.load import LoadReport
+from quaestor_actors.core.balancing.objections import Protocols, find_objection
 from quaestor_actors.core.balancing.ranking import Ranking
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.metrics.tallies import discover_file
+from quaestor_actors.core.offer_question import OfferQuestion
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.clients import XdsClient, XdsRejected
 
@@ -196,6 +198,10 @@ class Balancer:
         event = LocationsUpdated(added=tuple(added), removed=tuple(removed))
         self._loop.post(lambda: self._engine.take_registrations(event))
 
+    def find_objections(self, questions: Sequence[OfferQuestion]) -> tuple[str, ...]:
+        """Return for each question what clients would lose, after all earlier changes; empty: nothing."""
+        return self._loop.call(self._engine.find_objections(questions)).result()
+
     def drain(self, grace_s: float) -> None:
         """Report NOT_SERVING, finish running requests within `grace_s` seconds, and stop listening."""
         self._loop.call(self._engine.frontend.drain(grace_s)).result()
@@ -265,6 +271,7 @@ class _Engine:
         self._credentials: dict[ClientTls, Credentials] = {}
         self._health: HealthWatch[Registration] | LocationWatch
         self._dns: DnsServer | None = None
+        self._without_grpc: Container[Registration] = ()
         if spec.dns is None:
             self._health = HealthWatch(loop=loop, timing=timing, on_report=self._health_reported)
         else:
@@ -273,6 +280,7 @@ class _Engine:
             from quaestor_actors.adapters.dns.server import DnsServer  # noqa: PLC0415
 
             self._health = watch = LocationWatch(loop=loop, timing=timing, on_report=self._health_reported)
+            self._without_grpc = watch.without_grpc
             self._dns = DnsServer(
                 spec.dns, is_shared=spec.frontends > 1, loop=loop, discovery=self, others=watch.without_grpc
             )
@@ -343,6 +351,18 @@ class _Engine:
         """Apply a change of the registry."""
         self._has_registrations = True
         self._apply(event)
+
+    async def find_objections(self, questions: Sequence[OfferQuestion]) -> tuple[str, ...]:
+        """Return for each question what clients would lose; empty: nothing."""
+        if self.frontend.state is FrontendState.WAITING:
+            # Clients still use what the previous balancer has told them.
+            return ("has not checked all locations since its start",) * len(questions)
+        protocols = Protocols(
+            is_in_xds=None if self.xds is None else self.xds.is_published,
+            has_dns_address=None if self._dns is None else self._dns.has_address,
+            without_grpc=self._without_grpc,
+        )
+        return tuple(find_objection(self.view, question, protocols) for question in questions)
 
     def load_asked(self, registration: Registration) -> None:
         """Apply that `ReportLoad` is being called."""

@@ -102,6 +102,10 @@ class Answers:
         """Answer the waiting questions, and all new ones at once: the first view is complete."""
         self._has_view.set()
 
+    def has_address(self, location: Location) -> bool:
+        """Return whether answers can name a location now. If not, a lookup begins."""
+        return self._address_of(location) is not None
+
     async def answer(self, question: bytes, *, is_udp: bool) -> bytes | None:
         """Return the answer to a message; None: it deserves none."""
         try:

@@ -82,6 +82,10 @@ class DnsServer:
         if self._answers is not None:
             self._answers.open()
 
+    def has_address(self, registration: Registration) -> bool:
+        """Return whether answers can name a location now."""
+        return self._answers is not None and self._answers.has_address(registration.location)
+
     def close(self) -> None:
         """Stop listening. Questions under way end with the loop."""
         for each in self._listening:

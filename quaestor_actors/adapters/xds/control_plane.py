@@ -118,6 +118,15 @@ class ControlPlane:
         """Return the weight that clients get for a member; None: it has never reported a load. Thread-safe."""
         return self._weights.of(location)
 
+    def is_published(self, registration: Registration) -> bool:
+        """Return whether clients get a member."""
+        location = registration.location
+        service = self._services.known.get(resource_name(location.scope, location.service_name))
+        if service is None or service.is_unfinished:
+            return False
+        place = self._found.get(registration), location.port
+        return any((member.address, member.port) == place for member in service.members)
+
     def complete(self) -> None:
         """Begin to tell clients where services are: now all of them are known.
 

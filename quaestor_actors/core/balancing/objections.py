@@ -1,0 +1,66 @@
+"""A balancer's answer to an `OfferQuestion`.
+
+It compares the new location with those that it replaces. So a server that no balancer ever offers, such as a database
+without DNS, or a server on the `localhost` of another host, delays nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterator
+from dataclasses import dataclass
+
+from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, reachable_alike, usable_entries
+from quaestor_actors.core.location import Registration
+from quaestor_actors.core.offer_question import OfferQuestion
+
+IsPublished = Callable[[Registration], bool]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Protocols:
+    """What a balancer's servers for xDS and DNS have made of its view."""
+
+    is_in_xds: IsPublished | None = None
+    """Whether clients of xDS get a location. None: there is no xDS."""
+    has_dns_address: IsPublished | None = None
+    """Whether the IP address of a location is known. None: there is no DNS."""
+    without_grpc: Container[Registration] = ()
+    """The servers of other protocols that serve."""
+
+
+def find_objection(view: LiveView, question: OfferQuestion, protocols: Protocols) -> str:
+    """Return what clients would lose if the replaced locations left now; empty: nothing."""
+    service = view.services.get(("", question.service))
+    entries = {} if service is None else {each.registration.location.address: each for each in service.entries()}
+    usable = usable_entries(view, scope="", service_name=question.service)
+    listed = {each.registration for each in usable}
+    alike = {each.registration for each in reachable_alike(usable)}
+    is_in_xds, has_dns_address = protocols.is_in_xds, protocols.has_dns_address
+
+    def list_ways(entry: LiveEntry) -> Iterator[str]:
+        registration = entry.registration
+        if registration in listed:
+            yield "DiscoverServices"
+        if entry.is_offered:
+            yield "DiscoverTopServices"
+        # While a service changes to or from TLS, xDS takes the new kind only when enough of the other kind have left.
+        if is_in_xds and registration in listed and (registration not in alike or is_in_xds(registration)):
+            yield "xDS"
+        is_for_dns = registration in listed or registration in protocols.without_grpc
+        if has_dns_address and is_for_dns and has_dns_address(registration):
+            yield "DNS"
+
+    needed = [way for address in question.replaced if address in entries for way in list_ways(entries[address])]
+    if not needed:
+        return ""
+    new = entries.get(question.address)
+    if new is None:
+        return f"does not know {question.service} at {question.address}"
+    present = list(list_ways(new))
+    missing = [way for way in dict.fromkeys(needed) if way not in present]
+    if not missing:
+        return ""
+    how = f" by {' and '.join(missing)}" if present else ""
+    lacks_address = present and set(missing) <= {"xDS", "DNS"}
+    why = "its IP address is not known" if lacks_address else new.reason
+    return f"does not offer {question.service} at {question.address}{how}: {why}"
