@@ -24,7 +24,11 @@ class Canary(Crossing):
 
     def members_of(self, agent: AgentSpec) -> int:
         """Return the number of members, at least one."""
-        return max(1, ceil(agent.process_count * self.count / _WHOLE)) if self.is_percent else self.count
+        return self.count_among(agent.process_count)
+
+    def count_among(self, members: int) -> int:
+        """Return how many of so many members are canaries, at least one."""
+        return max(1, ceil(members * self.count / _WHOLE)) if self.is_percent else self.count
 
     def __str__(self) -> str:
         """Return the canary as an operator types it."""

@@ -9,6 +9,9 @@ from typing import Final
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.operator.change import Canary
 
+SAVED: Final = "the files were saved"
+"""How a configuration has come that the file watch found."""
+
 
 class Result(StrEnum):
     """How a configuration has turned out."""
