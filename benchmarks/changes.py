@@ -1,7 +1,8 @@
 """Measures what a change of the configuration costs clients: good changes, and bad ones.
 
-A client calls a service through the balancer 200 times a second with the retries of the SDK, and as often without any.
-Meanwhile the service gets other arguments. On three hosts the file changes on one after the other, until one fails.
+A client calls a service through the balancer 200 times a second with the retries of the SDK, and 40 times without any.
+Meanwhile the service gets a new version, or restarts. On three hosts that happens on one after the other, until it
+fails on one.
 
 Exit code: 0 if no good change lost a call that was retried; 1 if one did; 2 if something could not be measured; 130
 after Ctrl+C.
@@ -11,16 +12,17 @@ from __future__ import annotations
 
 import argparse
 import itertools
+import json
 import os
+import subprocess
 import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from textwrap import dedent
 from typing import Any
 
 import psutil
@@ -31,7 +33,7 @@ from peers.ours import CLUSTER_FILE
 from support import versioned_service
 from support.cluster import Cluster
 from support.etcd import run_etcd
-from support.host_cluster import make_hosts, start_hosts
+from support.host_cluster import HostCluster, make_hosts, start_hosts
 from support.ports import free_port
 
 CHANNELS = {"retried": {"per_second": 200}, "tried once": {"per_second": 40, "max_tries": 1}}
@@ -49,20 +51,50 @@ _START_S = 30.0
 _SHOWN = 3
 """The reasons of lost calls."""
 
-GOOD = "good"
+MIGRATION_S = 2
+"""Longer than a member needs for its start."""
+RESTARTS = 3
+"""So many rolling restarts follow each other: the gap of one may fall between two calls."""
+RENAMED = "Renamed"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Change:
+    """How the new configuration differs from the first one."""
+
+    behaviour: str = "serve"
+    """What the new version does, by the names of `versioned_service.py`."""
+    migration_code: int | None = None
+    """The exit code of a one-off step without which the new version's calls fail; None: there is no step."""
+    agent: str = versioned_service.SERVICE
+    scales_down: bool = False
+    """To one member."""
+    only_restarts: bool = False
+
+    @property
+    def is_good(self) -> bool:
+        """Whether it should succeed."""
+        return self.behaviour == "serve" and not self.migration_code
+
+
 CHANGES = {
-    GOOD: "serve",
-    "exits": "exit",
-    "hangs": "hang",
-    "fails later": "fail",
-    "sick later": "sicken",
+    "good": Change(),
+    "exits": Change(behaviour="exit"),
+    "hangs": Change(behaviour="hang"),
+    "fails later": Change(behaviour="fail"),
+    "sick later": Change(behaviour="sicken"),
+    "migration": Change(migration_code=0),
+    "bad migration": Change(migration_code=3),
+    "rename": Change(agent=RENAMED),
+    "bad rename": Change(agent=RENAMED, behaviour="exit"),
+    "bad scale down": Change(scales_down=True, behaviour="exit"),
+    "rolling restart": Change(only_restarts=True),
 }
-"""What the new version does, by the names of `versioned_service.py`."""
 PORTS = ("free", "fixed", "plain")
 """Of the last kind are fixed ones, too, with a server of grpcio alone in place of the SDK's."""
 HEAD = (
-    *("change", "hosts", "members", "ports", "lost calls", "lost, tried once", "longest pause, s", "whole again, s"),
-    *("serving", "apply"),
+    *("change", "quaestor", "hosts", "members", "ports", "lost calls", "lost, tried once", "longest pause, s"),
+    *("whole again, s", "serving", "kept", "exit"),
 )
 EXAMPLE = "example: make changes"
 
@@ -76,9 +108,16 @@ class Case:
     members: int
     """On each host."""
     ports: str
+    baseline: Path | None = None
+    """The virtual environment whose quaestor is measured; None: this one."""
+
+    @property
+    def installation(self) -> str:
+        """Which quaestor is measured, for the table."""
+        return "this" if self.baseline is None else "baseline"
 
     def __str__(self) -> str:
-        return f"{self.change}, {self.hosts} hosts, {self.members} members, {self.ports} ports"
+        return f"{self.change}, {self.installation}, {self.hosts} hosts, {self.members} members, {self.ports} ports"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,8 +127,10 @@ class Outcome:
     whole_s: float | None
     """When all members served one version again; None: never."""
     serving: int
+    kept: int
+    """How many of these are the processes from before."""
     applied: str
-    """The exit codes of `quaestor apply`, host by host, and `-` for one that had not ended."""
+    """The exit codes of the commands, host by host, and `-` for one that had not ended."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -108,19 +149,20 @@ class Calls:
 class Service:
     """The service on its hosts, whose configuration changes."""
 
-    def __init__(self, hosts: Sequence[Cluster], members: int) -> None:
-        """Take running hosts, and the number of all members."""
+    def __init__(self, hosts: Sequence[Cluster], members: int, new_agents: str) -> None:
+        """Take running hosts, the number of all members, and the agents of the new configuration."""
         self._hosts = hosts
         self._members = members
+        self._new_agents = new_agents
         self._codes: list[int] = []
 
-    def change(self, behaviour: str) -> Outcome:
-        """Let a new version behave like this, and wait until the service is whole again, or given up."""
-        began = since = time.monotonic()
+    def change(self, change: Change) -> Outcome:
+        """Make a change, and wait until the service is whole again, or given up."""
         hurt_at: float | None = None
         whole_s: float | None = 0.0
-        serving = self._serving({})
-        applying = threading.Thread(target=self._apply, args=[behaviour], daemon=True)
+        first = serving = self._serving({})
+        began = since = time.monotonic()
+        applying = threading.Thread(target=self._apply, args=[change], daemon=True)
         applying.start()
         while True:
             time.sleep(_LOOK_S)
@@ -131,21 +173,17 @@ class Service:
                 whole_s = now - began if is_whole else None
                 hurt_at = hurt_at or now
             is_over = whole_s is not None and not applying.is_alive() and now - since > STABLE_S
-            is_given_up = whole_s is None and behaviour != CHANGES[GOOD] and now - (hurt_at or now) > DEADLINE_S
+            is_given_up = whole_s is None and not change.is_good and now - (hurt_at or now) > DEADLINE_S
             if is_over or is_given_up or now - began > PATIENCE_S:
                 codes = [*map(str, self._codes), *(["-"] if applying.is_alive() else [])]
-                return Outcome(whole_s=whole_s, serving=len(serving), applied=" ".join(codes))
+                kept = len(first.keys() & serving.keys())
+                return Outcome(whole_s=whole_s, serving=len(serving), kept=kept, applied=" ".join(codes))
 
-    def _apply(self, behaviour: str) -> None:
+    def _apply(self, change: Change) -> None:
         """Change one host after the other, until one fails."""
         for host in self._hosts:
-            path = host.directory / CLUSTER_FILE
-            changed = path.with_suffix(".new")
-            changed.write_text(path.read_text().replace(_arguments("v1", "serve"), _arguments("v2", behaviour)))
-            changed.rename(path)
-            done = host.run_process("apply", "--yes")
-            self._codes.append(done.returncode)
-            if done.returncode:
+            self._codes.append(_restart(host) if change.only_restarts else _deploy(host, self._new_agents))
+            if self._codes[-1]:
                 return
 
     def _serving(self, before: dict[int, str]) -> dict[int, str]:
@@ -161,58 +199,85 @@ class Service:
         return found
 
 
+def _deploy(host: Cluster, agents: str) -> int:
+    path = host.directory / CLUSTER_FILE
+    changed = path.with_suffix(".new")
+    changed.write_text(path.read_text().partition("\nagents:\n")[0] + f"\nagents:\n{agents}")
+    changed.rename(path)
+    return host.run_process("apply", "--yes").returncode
+
+
+def _restart(host: Cluster) -> int:
+    members = f"{versioned_service.SERVICE}@{host.host}" if isinstance(host, HostCluster) else versioned_service.SERVICE
+    return max(host.run_process("restart", members, "--rolling").returncode for _ in range(RESTARTS))
+
+
 def _is_ours(member: dict[str, Any]) -> bool:
-    return str(member["member"]).startswith(f"{versioned_service.SERVICE}/")
+    return str(member["member"]).partition("/")[0] in {versioned_service.SERVICE, RENAMED}
 
 
-def _arguments(version: str, behaviour: str) -> str:
-    return f"{version} {{Port}} {behaviour}"
+def describe_agents(case: Case, ports: Sequence[int], folder: Path, *, is_new: bool) -> str:
+    """Return the agents of a case before its change, or after it."""
+    change = CHANGES[case.change]
+    if not is_new:
+        change = Change(migration_code=None if change.migration_code is None else 0)
+    version, count = "v2" if is_new else "v1", 1 if change.scales_down else case.members
+    service: dict[str, Any] = {
+        "agentType": change.agent,
+        "executablePath": versioned_service.__file__,
+        "commandLineArguments": f"{version} {{Port}} {change.behaviour} --host {{HostName}}",
+        "processCount": count,
+        "serviceNames": [versioned_service.SERVICE],
+        "startupWaitSeconds": STARTUP_S,
+        "clusterShutdownAction": "Kill",
+    }
+    agents = [service, {"agentType": "LoadBalancer"}]
+    if case.ports != "free":
+        service["ports"] = list(ports[:count])
+    if case.ports == "plain":
+        service["commandLineArguments"] += " --plain"
+    if change.migration_code is not None:
+        schema = folder / f"schema-{version}"
+        service["commandLineArguments"] += f" --needs {schema}"
+        service["dependsOn"] = {"Migrate": "completed"}
+        end = f"exit {change.migration_code}" if change.migration_code else f"touch {schema}"
+        arguments = f"-c 'sleep {MIGRATION_S if is_new else 0}; {end}'"
+        step = {"agentType": "Migrate", "executablePath": "/bin/sh", "probe": "none", "restart": "temporary"}
+        agents.append({**step, "commandLineArguments": arguments})
+    return _as_yaml(agents)
 
 
-def _agents(case: Case, more: str = "") -> str:
-    ports = [free_port() for _ in range(case.members)]
-    fixed = "" if case.ports == "free" else f"ports: {ports}"
-    plain = "--plain" if case.ports == "plain" else ""
-    return dedent(f"""
-        - agentType: {versioned_service.SERVICE}
-          executablePath: {versioned_service.__file__}
-          commandLineArguments: "{_arguments("v1", "serve")} --host {{HostName}} {plain}"
-          processCount: {case.members}
-          serviceNames: [{versioned_service.SERVICE}]
-          startupWaitSeconds: {STARTUP_S}
-          clusterShutdownAction: Kill
-          {fixed}
-        - agentType: LoadBalancer
-        """) + dedent(more)
+def _as_yaml(agents: Iterable[dict[str, Any]]) -> str:
+    return "".join(f"- {json.dumps(agent)}\n" for agent in agents)
 
 
-Started = tuple[list[Cluster], list[str]]
-"""Hosts, and the addresses of their balancers."""
+Started = tuple[list[Cluster], list[str], str]
+"""Hosts, the addresses of their balancers, and the agents of the new configuration."""
 
 
 @contextmanager
 def _running(case: Case, folder: Path) -> Iterator[Started]:
     """Run the hosts of a case until the block ends."""
     port = free_port()
+    ports = [free_port() for _ in range(case.members)]
+    first, new = (describe_agents(case, ports, folder, is_new=is_new) for is_new in (False, True))
     hosts: list[Cluster] = []
     with ExitStack() as stack:
         if case.hosts == 1:
             hosts = [Cluster(directory=folder, worker_ports=(), balancer_port=port)]
-            hosts[0].write(_agents(case))
+            hosts[0].write(first)
             addresses = ["127.0.0.1"]
         else:
             ((etcd_host, etcd_port),) = (node.endpoint for node in stack.enter_context(run_etcd(folder)).nodes)
-            store = f"""
-                - agentType: KeyValueStore
-                  hostName: {etcd_host}
-                  ports: [{etcd_port}]
-                  processCount: 0
-                """
-            made = make_hosts(folder, agents=_agents(case, store))
+            etcd = {"agentType": "KeyValueStore", "hostName": etcd_host, "ports": [etcd_port], "processCount": 0}
+            first, new = first + _as_yaml([etcd]), new + _as_yaml([etcd])
+            made = make_hosts(folder, agents=first)
             hosts, addresses = [*made], [host.address for host in made]
         for host, address in zip(hosts, addresses, strict=True):
             # Commands are processes, as for users.
             host.prefix = ("env",)
+            if case.baseline is not None:
+                host.program = case.baseline / "bin" / "quaestor"
             balancer = f"loadBalancerConfig: {{hostName: {address}, port: {port}}}"
             (host.directory / "quaestor.loadbalancer.config.yml").write_text(balancer)
             stack.callback(host.clean_up)
@@ -220,12 +285,12 @@ def _running(case: Case, folder: Path) -> Iterator[Started]:
             hosts[0].launch()
         else:
             start_hosts(made)
-        yield hosts, [f"{address}:{port}" for address in addresses]
+        yield hosts, [f"{address}:{port}" for address in addresses], new
 
 
 def _measured(case: Case, started: Started) -> tuple[Outcome, Calls, Calls]:
     """Measure a change: what became of the service, of calls with retries, and of those without."""
-    hosts, balancers = started
+    hosts, balancers, new_agents = started
     with Child("steady_client") as client:
         client.ask(
             balancers=balancers,
@@ -234,7 +299,7 @@ def _measured(case: Case, started: Started) -> tuple[Outcome, Calls, Calls]:
             channels=CHANNELS,
             deadline_s=_START_S,
         )
-        outcome = Service(hosts, case.members * case.hosts).change(CHANGES[case.change])
+        outcome = Service(hosts, case.members * case.hosts, new_agents).change(CHANGES[case.change])
         retried, tried_once = map(judged, client.ask(deadline_s=_START_S).values())
     return outcome, retried, tried_once
 
@@ -253,6 +318,9 @@ def judged(calls: list[tuple[float, float, str]]) -> Calls:
 def measure(cases: Sequence[Case], folder: Path) -> int:
     """Measure changes, show the table, and return the exit code."""
     say(conditions())
+    for baseline in {case.baseline for case in cases if case.baseline is not None}:
+        asked = subprocess.run([baseline / "bin" / "quaestor", "--version"], capture_output=True, text=True, check=True)
+        say(f"baseline: {asked.stdout.strip()}")
     rows = [HEAD]
     code = 0
     try:
@@ -269,7 +337,7 @@ def measure(cases: Sequence[Case], folder: Path) -> int:
                 continue
             for failure, count in retried.failures.most_common(_SHOWN):
                 say(f"lost {count}: {failure}")
-            if case.change == GOOD and retried.failures and not code:
+            if CHANGES[case.change].is_good and case.baseline is None and retried.failures and not code:
                 code = BROKEN_GOAL
             rows.append(_row(case, outcome, retried, tried_once))
     finally:
@@ -282,10 +350,17 @@ def measure(cases: Sequence[Case], folder: Path) -> int:
 def _row(case: Case, outcome: Outcome, retried: Calls, tried_once: Calls) -> tuple[str, ...]:
     whole = "never" if outcome.whole_s is None else f"{outcome.whole_s:.1f}"
     return (
-        *(case.change, str(case.hosts), str(case.members), case.ports),
+        *(case.change, case.installation, str(case.hosts), str(case.members), case.ports),
         *(str(retried), str(tried_once), f"{retried.longest_pause_s:.2f}"),
-        *(whole, f"{outcome.serving} of {case.members * case.hosts}", outcome.applied),
+        *(whole, f"{outcome.serving} of {case.members * case.hosts}", str(outcome.kept), outcome.applied),
     )
+
+
+def _installation(text: str) -> Path:
+    found = Path(text).absolute()
+    if not os.access(found / "bin" / "quaestor", os.X_OK):
+        raise argparse.ArgumentTypeError(f"{found} has no bin/quaestor; name a virtual environment that has it")
+    return found
 
 
 def main() -> int:
@@ -296,11 +371,19 @@ def main() -> int:
         default = {"hosts": ("1",), "ports": PORTS[:2]}.get(option, tuple(names))
         text = f"of {', '.join(names)}; default: {','.join(default)}"
         parser.add_argument(f"--{option}", type=names_among(names), default=default, metavar="A,B", help=text)
+    parser.add_argument(
+        "--baseline", type=_installation, metavar="VENV", help="also measure each case with the quaestor that is there"
+    )
     chosen = parser.parse_args()
+    baselines = (None, chosen.baseline) if chosen.baseline else (None,)
     cases = [
-        Case(change=change, hosts=int(hosts), members=int(members), ports=ports)
+        Case(change=change, hosts=int(hosts), members=int(members), ports=ports, baseline=baseline)
         for hosts, members, ports, change in itertools.product(chosen.hosts, chosen.members, chosen.ports, chosen.only)
+        for baseline in baselines
+        if int(members) > 1 or not CHANGES[change].scales_down
     ]
+    if not cases:
+        parser.error("one member cannot be scaled down; add --members 4")
     if os.geteuid() == 0:
         # Other programs on a busy machine must not cost calls. All processes of the benchmark inherit this.
         os.nice(-10)

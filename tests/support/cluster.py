@@ -49,6 +49,8 @@ class Cluster:
 
     With a prefix each command runs in a new process, without preloaded imports.
     """
+    program: Path = QUAESTOR
+    """The command that runs after a prefix."""
 
     @property
     def environment(self) -> dict[str, str]:
@@ -121,7 +123,7 @@ agents:
     def run_process(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run a command in a process of its own."""
         return subprocess.run(
-            [*self.prefix, QUAESTOR, *arguments],
+            [*self.prefix, self.program, *arguments],
             env=self.environment,
             capture_output=True,
             text=True,
@@ -150,7 +152,7 @@ agents:
             self.launcher = WarmProcess(arguments, environment=self.environment, output=output)
             return
         with output.open("ab") as file:
-            command = [*self.prefix, QUAESTOR, *map(str, arguments)]
+            command = [*self.prefix, self.program, *map(str, arguments)]
             self.launcher = subprocess.Popen(command, env=self.environment, stdout=file, stderr=file)
 
     def wait_for_output(self, text: str) -> None:

@@ -9,7 +9,8 @@ Each answer of `/Versions/Which` is VERSION. BEHAVIOUR is one of:
 - `sicken`: serves for S seconds, then reports NOT_SERVING, and goes on answering
 
 It has the server of the SDK. With `--plain` it has that of grpcio, whose port other processes may share. It listens on
-localhost, or on the address after `--host`. `--after` gives S.
+localhost, or on the address after `--host`. `--after` gives S. With `--needs FILE`, calls fail while that file is
+missing, like those of a service whose migration has not run.
 """
 
 from __future__ import annotations
@@ -22,6 +23,8 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 import grpc
@@ -42,6 +45,8 @@ WATCHERS = 16
 """The threads of the plain server for streams of health and load, which never end."""
 GRACE_S = 5.0
 
+Method = Callable[[bytes, grpc.ServicerContext], bytes]
+
 
 def main() -> None:
     """Behave as the command line says."""
@@ -52,13 +57,14 @@ def main() -> None:
     parser.add_argument("--after", type=float, default=1.5)
     parser.add_argument("--host", default="localhost")
     parser.add_argument("--plain", action="store_true")
+    parser.add_argument("--needs", type=Path)
     arguments = parser.parse_args()
     if arguments.behaviour == "exit":
         _fail()
     if arguments.behaviour == "hang":
         signal.pause()
     serve = _serve_plain if arguments.plain else _serve
-    set_unhealthy, wait = serve(arguments.version, arguments.host, arguments.port)
+    set_unhealthy, wait = serve(partial(_answer, arguments.version, arguments.needs), arguments.host, arguments.port)
     later = {"fail": _fail, "sicken": set_unhealthy}.get(arguments.behaviour)
     if later is not None:
         timer = threading.Timer(arguments.after, later)
@@ -67,20 +73,20 @@ def main() -> None:
     wait()
 
 
-def _serve(version: str, host: str, port: int) -> tuple[Callable[[], None], Callable[[], object]]:
+def _serve(which: Method, host: str, port: int) -> tuple[Callable[[], None], Callable[[], object]]:
     """Start the server of the SDK; return how to make it unhealthy, and how to wait for its end."""
     load = ServiceLoad(request_capacity=CAPACITY)
     server = WorkerServer(port=port, host_name=host, loads={SERVICE: load}, interceptors=[CountRequests(load)])
-    _add_service(server.grpc_server, version)
+    _add_service(server.grpc_server, which)
     server.start()
     return lambda: server.set_serving(is_serving=False), server.wait
 
 
-def _serve_plain(version: str, host: str, port: int) -> tuple[Callable[[], None], Callable[[], object]]:
+def _serve_plain(which: Method, host: str, port: int) -> tuple[Callable[[], None], Callable[[], object]]:
     """Start a server of grpcio with its defaults; the results are those of `_serve`."""
     load = ServiceLoad(request_capacity=CAPACITY)
     server = grpc.server(ThreadPoolExecutor(CAPACITY + WATCHERS), interceptors=[CountRequests(load)])
-    _add_service(server, version)
+    _add_service(server, which)
     servicer = health.HealthServicer(experimental_non_blocking=False)
     health_pb2_grpc.add_HealthServicer_to_server(servicer, server)
     load_reporting_pb2_grpc.add_LoadReportingGrpcServicer_to_server(LoadReporter({SERVICE: load}), server)
@@ -100,11 +106,14 @@ def _serve_plain(version: str, host: str, port: int) -> tuple[Callable[[], None]
     return lambda: set_health(health_pb2.HealthCheckResponse.NOT_SERVING), server.wait_for_termination
 
 
-def _add_service(server: grpc.Server, version: str) -> None:
-    def which(_request: bytes, _context: grpc.ServicerContext) -> bytes:
-        time.sleep(WORK_S)
-        return version.encode()
+def _answer(version: str, needs: Path | None, _request: bytes, context: grpc.ServicerContext) -> bytes:
+    time.sleep(WORK_S)
+    if needs is not None and not needs.exists():
+        context.abort(grpc.StatusCode.INTERNAL, f"{needs.name} is missing")
+    return version.encode()
 
+
+def _add_service(server: grpc.Server, which: Method) -> None:
     # Without serializers, messages are bytes.
     method: grpc.RpcMethodHandler[Any, Any] = grpc.unary_unary_rpc_method_handler(which)
     server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(SERVICE, {METHOD: method}),))
