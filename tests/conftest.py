@@ -27,6 +27,9 @@ signal.signal(signal.SIGHUP, signal.SIG_DFL)
 
 # Tests must not talk to the peers daemon of the user that runs them. Those that need one have a folder of their own.
 os.environ["QUAESTOR_PEERS_DIR"] = f"{tempfile.gettempdir()}/no-peers-{os.getpid()}"
+# Nor may launchers leave secrets among that user's lasting files.
+_SECRETS = tempfile.TemporaryDirectory(prefix="secrets-")
+os.environ["QUAESTOR_SECRETS_DIR"] = _SECRETS.name
 
 collect_ignore = ["limits"]
 """These change the control groups and services of their machine, so they run only if they are named: `make limits`."""

@@ -82,6 +82,7 @@ class ChaosCluster:
         self._environment = {key: value for key, value in environ.items() if key not in _NOT_INHERITED} | {
             "QUAESTOR_RUNTIME_DIR": str(self.runtime),
             "QUAESTOR_LOG_DIR": str(self.disk.path / "log"),
+            "QUAESTOR_SECRETS_DIR": str(self.folder / "secrets"),
         }
         self._marks = Marks(cluster=self.name, runtime_directory=self.runtime)
         self._launcher: subprocess.Popen[bytes] | None = None

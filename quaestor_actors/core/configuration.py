@@ -47,7 +47,17 @@ class Configuration:
         """The absolute path of each file, by its path within the folder."""
         return {path.removeprefix(f"{self.folder.rstrip('/')}/"): path for path in self.files}
 
+    @property
+    def contents(self) -> dict[str, bytes]:
+        """The content of each file by its absolute path, with the `envFile`s."""
+        return {**self.files, **{name: content for name, content in self.secrets.items() if name.startswith("/")}}
+
     def is_like(self, other: Configuration) -> bool:
         """Return whether both make the same cluster. Comments and spaces do not count."""
         is_same_place = (self.folder, self.links) == (other.folder, other.links)
         return is_same_place and (self.digest, self.secrets_digest) == (other.digest, other.secrets_digest)
+
+    def completes(self, other: Configuration) -> bool:
+        """Return whether this is another one with an `envFile` that was missing there."""
+        is_same = (self.folder, self.links, self.digest) == (other.folder, other.links, other.digest)
+        return is_same and self.secrets.items() > other.secrets.items()

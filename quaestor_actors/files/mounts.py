@@ -27,6 +27,8 @@ class _Table:
     remote: frozenset[str]
     """The mount points of those that another machine or process serves."""
     remote_ids: frozenset[str]
+    in_memory: frozenset[str]
+    """The devices of those that are in memory, as `major:minor`."""
 
 
 class _Watch:
@@ -77,6 +79,7 @@ def _parse(text: str) -> _Table:
         separate=frozenset(place for _, place, _ in separate),
         remote=frozenset(place for _, place in remote),
         remote_ids=frozenset(number for number, _ in remote),
+        in_memory=frozenset(device for _, device, _, kind in mounts if kind in _IN_MEMORY),
     )
 
 
@@ -90,6 +93,12 @@ def is_remote(path: Path) -> bool:
     """Return whether the way to a path leads through such a mount."""
     table = _watch.read()
     return table is not None and _leads_through(str(path.absolute()), table.remote)
+
+
+def may_be_in_memory(device: int) -> bool:
+    """Return whether the `st_dev` of a file is that of a file system in memory, or the mounts are not known."""
+    table = _watch.read()
+    return table is None or f"{os.major(device)}:{os.minor(device)}" in table.in_memory
 
 
 def is_on_root_disk(path: str) -> bool:

@@ -73,7 +73,7 @@ def test__secret_from_before_a_boot__is_a_change_when_it_comes_back(tmp_path: Pa
     launch_with("tulip", tmp_path, tmp_path / "first-boot")
     changes = launch_with("rose", tmp_path, runtime := tmp_path / "second-boot")
     changes.take(with_password("tulip"), with_password("rose"), Wish(by="ann", how="apply"))
-    assert shown(changes) == (2, "on_trial", "")
+    assert shown(changes) == (3, "on_trial", "")
     assert kept_secrets.values_in(runtime) == {"tulip", "rose"}
 
 

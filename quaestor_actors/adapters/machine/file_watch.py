@@ -36,6 +36,8 @@ class FileWatch:
         self._matches: dict[str, tuple[Match, ...]] = {}
         """The files of each pattern when it last answered."""
         self._known = self._last = self._signature()
+        self.is_at_rest = True
+        """The last two calls of `has_changed` have found the same state."""
 
     def follow(self, patterns: Iterable[str], *, read_at_ns: int) -> None:
         """Watch the files of these patterns, too, and no longer those of earlier patterns.
@@ -53,10 +55,15 @@ class FileWatch:
         """Report only changes from now on. Call this before you read the files."""
         self._known = self._last = self._signature()
 
+    def count_as_changed(self) -> None:
+        """Report the files once, as if they had just been created."""
+        self._known = (), frozenset()
+
     def has_changed(self) -> bool:
         """Return True once after a change, as soon as two calls in a row find the same state."""
         before, self._last = self._last, self._signature()
-        if self._last != before or self._last == self._known:
+        self.is_at_rest = self._last == before
+        if not self.is_at_rest or self._last == self._known:
             return False
         self._known = self._last
         return True

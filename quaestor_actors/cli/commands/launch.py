@@ -75,14 +75,28 @@ def _run(
     # At the start, missing programs may still come, like a disk at boot. A later change that needs them is refused.
     reader = Reader(partial(read, is_tolerant=True), directory)
     # These imports take about as long as the reading, which uses another core.
+    from quaestor_actors.adapters.machine.file_writers import FileWriters
     from quaestor_actors.cli.launcher import run_cluster
+    from quaestor_actors.cli.starting import Launch
     from quaestor_actors.system.guardian.configuration_source import Source
 
     running_code.keep()
     gc.enable()
-    reading = reader.result()
+    launch = Launch(
+        read=read,
+        directory=directory,
+        is_balancer=read is read_load_balancer,
+        writers=FileWriters(),
+        warn=lambda text: _print_remarks((f"{LOGGER}: {text}",), console),
+    )
+    start = launch.choose_start(reader)
+    reading = start.reading
     _print_remarks(reading.remarks, console)
-    console(News(text=f"{LOGGER}: running {reading.spec.name} from {reading.files[0]}{_sample(reading, directory)}"))
+    if start.refusal:
+        launch.warn(f"running {reading.spec.name} from its history, because the files cannot be used:\n{start.refusal}")
+    else:
+        file = f"{reading.files[0]}{_sample(reading, directory)}"
+        console(News(text=f"{LOGGER}: running {reading.spec.name} from {file}"))
     # Later readings use the folder by its name, not by where its links lead today: that may become the next release.
     place = stable_name(reading.files[0].parent)
     here = _launched_in(place)
@@ -109,6 +123,8 @@ def _run(
         begin_reading=begin_reading,
         watched=reading.configuration.watched,
         read_at_ns=reader.began_at_ns,
+        writers=launch.writers,
+        refusal=start.refusal,
     )
     spec = replace(reading.spec, origin=reading.configuration)
     if not detach:

@@ -48,15 +48,19 @@ def _out_of_force(past: Past) -> Entry | None:
 class Changes:
     """The history of one cluster, with the specifications that the launcher needs of it."""
 
-    def __init__(self, logs: Path, say: Callable[[str], None], *, runtime: Path | None = None) -> None:
+    def __init__(
+        self, logs: Path, say: Callable[[str], None], *, runtime: Path | None = None, lasting: Path | None = None
+    ) -> None:
         """Read nothing yet.
 
         Args:
             logs: the cluster's log directory.
             say: gets a line for the user.
             runtime: the cluster's runtime directory, which keeps secrets; None: none are kept.
+            lasting: the directory that keeps secrets over a boot; None: there is none.
         """
         self._runtime = runtime
+        self._lasting = lasting
         self._secret_files: kept_secrets.Files = {}
         self._history = History(logs / NAME, runtime=runtime)
         self._say = say
@@ -90,10 +94,10 @@ class Changes:
         )
         return replace(past, entries=tuple(entries))
 
-    def _keep_secrets(self, spec: ClusterSpec) -> None:
+    def _keep_secrets(self, spec: ClusterSpec, previous: Entry | None = None) -> None:
         """Keep the secrets of a configuration, beside those to which a failed change or a rollback goes back.
 
-        Those of a failed change stay, too: the output of its members may have them, and must be masked.
+        Those of a failed change and of the previous entry stay, too: they must be masked in their members' output.
         """
         if self._runtime is None or spec.origin is None:
             return
@@ -102,11 +106,18 @@ class Changes:
         # Without secrets the history is not read.
         is_needed = good is not None and good.former is not None and (self._runtime / kept_secrets.NAME).is_dir()
         before = self._history.read().entry(good.former or 0) if good is not None and is_needed else None
-        needed = {each.configuration.secrets_digest for each in (good, before, self._aside) if each is not None}
+        entries = (good, before, self._aside, previous)
+        needed = {each.configuration.secrets_digest for each in entries if each is not None}
         try:
             self._secret_files = kept_secrets.keep(spec.origin, values, self._runtime, also=needed)
         except (OSError, OperationError) as error:
             self._say(f"the secrets cannot be kept, so a rollback will use those of the files: {error}")
+            return
+        if self._lasting is not None:
+            try:
+                kept_secrets.copy_to_disk(self._secret_files, self._lasting)
+            except (OSError, OperationError) as error:
+                self._say(f"the secrets cannot be kept over a reboot, after which those of the files count: {error}")
 
     # The start of the launcher
 
@@ -120,6 +131,11 @@ class Changes:
         """
         if spec.origin is None:
             return spec
+        if self._runtime is not None and self._lasting is not None:
+            try:
+                kept_secrets.copy_from_disk(self._lasting, self._runtime)
+            except (OSError, OperationError) as error:
+                self._say(f"the secrets from before the last boot cannot be used: {error}")
         past = self._read()
         for fault in past.unreadable:
             self._say(f"a part of the history cannot be read: {fault}")
@@ -135,7 +151,9 @@ class Changes:
                 self._go_on(in_force, former, read_former, former_entry)
                 self._entry = latest
                 self._note_difference(latest)
-                self._say(self.differs)
+                self._add_if_secrets_differ(in_force, former)
+                if self.differs:
+                    self._say(self.differs)
                 return former
             return self._first(spec)
         return self._start_changed(spec, past, in_force, read_former, has_members=has_members)
@@ -146,8 +164,8 @@ class Changes:
 
     def _go_on(self, entry: Entry, spec: ClusterSpec, read_former: ReadFormer, former: Entry | None) -> ClusterSpec:
         """Go on with the configuration of the last launcher, and with its trial if it had not ended."""
-        if spec.origin is not None and spec.origin.secrets_digest != entry.configuration.secrets_digest:
-            # A boot has ended its own secrets, so it runs with those of the files.
+        if spec.origin is not None and spec.origin.is_like(entry.configuration):
+            # It has all of its secrets, also those that were not kept.
             entry = replace(entry, configuration=spec.origin)
         self._entry = entry
         if entry.result is Result.GOOD:
@@ -159,6 +177,18 @@ class Changes:
             self._note_difference(entry)
         self._keep_secrets(spec)
         return spec
+
+    def _add_if_secrets_differ(self, entry: Entry, spec: ClusterSpec) -> None:
+        """Begin a new entry if one was read with the present secrets, because its own are gone."""
+        if spec.origin is None or spec.origin.secrets_digest == entry.configuration.secrets_digest:
+            return
+        what = f"configuration {entry.number} with the present secrets, because its own are gone"
+        self._say(f"starting {what}")
+        if self._aside is not None and self._aside.configuration.is_like(spec.origin):
+            self._aside = None
+        trial = self.change or Change(number=entry.number, former=None)
+        wish = Wish(by=user_name(), how="launched", canary=trial.canary, is_rollback=self._aside is not None)
+        self._add(spec, wish, former=trial.former, actions=(what,))
 
     def _start_changed(
         self,
@@ -174,15 +204,18 @@ class Changes:
             former = read_former(in_force.configuration)
             if former is not None and plan.diff(former, spec).refusal is None:
                 self._go_on(in_force, former, read_former, past.entry(in_force.former or 0))
-                self.keep_files_out()
-                self._say(self.differs)
+                self._add_if_secrets_differ(in_force, former)
+                if spec.origin is not None and not self._is_in_force(spec.origin):
+                    self.keep_files_out()
+                    self._say(self.differs)
                 return former
-        best = past.last_good or in_force
-        self._good = read_former(best.configuration) if has_members() else None
-        if self._good is None:
-            return self._first(spec)
-        self._good_entry = self._accepted(best)
-        self._add(spec, Wish(by=user_name(), how="launched"), former=self._good)
+        is_trial = has_members()
+        best = past.last_good or (in_force if is_trial else None)
+        good = None if best is None else read_former(best.configuration)
+        # Without a trial, too, the last good one stays the way back until this one has proven itself.
+        if best is not None and good is not None and (is_trial or plan.diff(spec, good).refusal is None):
+            self._good, self._good_entry = good, self._accepted(best)
+        self._add(spec, Wish(by=user_name(), how="launched"), former=self._good if is_trial else None)
         return spec
 
     def _accepted(self, entry: Entry) -> Entry:
@@ -217,7 +250,7 @@ class Changes:
         if self._aside is not None and self._aside.configuration.is_like(spec.origin):
             # Only comments have changed.
             return True
-        if spec.apply_changes is ApplyChanges.AUTOMATIC:
+        if spec.apply_changes is ApplyChanges.AUTOMATIC or spec.origin.completes(self._entry.configuration):
             return False
         if not self._is_in_force(spec.origin):
             self.keep_files_out()
@@ -253,7 +286,7 @@ class Changes:
     def _add(self, spec: ClusterSpec, wish: Wish, *, former: ClusterSpec | None, actions: tuple[str, ...] = ()) -> None:
         if spec.origin is None:
             return
-        before = self._aside or self._entry
+        previous, before = self._entry, self._aside or self._entry
         aside = before if wish.is_rollback and before is not None else None
         self._entry = self._history.add(
             spec.origin,
@@ -264,7 +297,7 @@ class Changes:
             set_aside=None if aside is None else aside.number,
         )
         self._report_fault()
-        self._keep_secrets(spec)
+        self._keep_secrets(spec, previous)
         self.change = Change(number=self._entry.number, former=former, canary=wish.canary)
         self._aside = aside
         self._note_difference(self._entry)
@@ -285,7 +318,7 @@ class Changes:
             self._end(Result.GOOD)
             self._good, self._good_entry = running, self._entry
             return None
-        if running.failed_change is FailedChange.PAUSE or self._good is None:
+        if running.failed_change is FailedChange.PAUSE or self.change.former is None:
             # The change stays: without it, all members would take on the new configuration.
             self._entry = self._history.judge(self._entry, Result.PAUSED, verdict.fault)
             self._note_difference(self._entry)
@@ -316,6 +349,8 @@ class Changes:
         if self._entry is not None:
             self._aside = self._aside or self._entry
             self._note_difference(self._entry)
+        if self._good is not None and self._good_entry is not None:
+            self._add_if_secrets_differ(self._good_entry, self._good)
         return self._good
 
     def _end(self, result: Result, reason: str = "") -> None:
@@ -334,6 +369,8 @@ class Changes:
                 self.differs = f"configuration {entry.number} was {entry.reason}{good}"
             case Result.PAUSED:
                 self.differs = f"configuration {entry.number} failed, and waits for you: {entry.reason}"
+            case _ if self._aside is not None and self._aside.result is Result.ROLLED_BACK:
+                self.differs = f"the files still have configuration {self._aside.number}, which failed"
             case _ if self._aside is not None:
                 back = f"{self._aside.number}, but {entry.by} has gone back to an earlier one"
                 self.differs = f"the files still have configuration {back}"

@@ -5,12 +5,14 @@ from __future__ import annotations
 import select
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Protocol
 
 from quaestor_actors.adapters.machine.file_watch import FileWatch
+from quaestor_actors.adapters.machine.file_writers import FileWriters
 from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.operator import unfinished_files
 from quaestor_actors.core.operator.plan import lacks_nothing_new
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
@@ -47,6 +49,10 @@ class Source:
     """The patterns of further files, as in `Configuration`. Each reading may bring others."""
     read_at_ns: int = 0
     """When the first reading began, since the epoch."""
+    writers: FileWriters = field(default_factory=FileWriters)
+    """Shared by all readings, because it may know of a writer only from earlier events."""
+    refusal: str = ""
+    """Why the launcher starts without the files; empty: it starts with them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,6 +60,18 @@ class _Reading:
     pending: PendingSpec
     why: str
     give_up_at: float
+    is_asked: bool
+    is_of_files: bool
+    """It is not that of a configuration in the history."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Postponed:
+    """A reading that is repeated when a file is closed, or at a time unless the files change before."""
+
+    reading: _Reading
+    open_file: str | None = None
+    until: float = 0.0
 
 
 class SourceWatch:
@@ -78,8 +96,14 @@ class SourceWatch:
         self.follow(source.watched if source else ())
         self._look_at = time.monotonic() + LOOK_AT_FILES_S if source else None
         self._reading: _Reading | None = None
-        self.refusal = ""
+        self._postponed: _Postponed | None = None
+        self._removed_at: dict[str, float] = {}
+        """When each file was first missed, in monotonic seconds."""
+        self.refusal = source.refusal if source else ""
         """Why the cluster does not use its files as they are; empty: it does."""
+        if self.refusal:
+            # Its cause may pass without a further change of the files, as that of an open file does.
+            self._files.count_as_changed()
 
     @property
     def wake_at(self) -> float | None:
@@ -103,27 +127,36 @@ class SourceWatch:
         self._files.follow(patterns, read_at_ns=self._read_at_ns)
 
     def has_changed(self) -> bool:
-        """Check the files if it is time to; return whether they have changed."""
+        """Check the files if it is time to; return whether they have changed. A postponed reading begins by itself."""
         now = time.monotonic()
-        if self._look_at is None or now < self._look_at:
+        if self._source is None or self._look_at is None or now < self._look_at:
             return False
         self._look_at = now + LOOK_AT_FILES_S
-        return self._files.has_changed()
+        self._source.writers.read_events()
+        has_changed, postponed = self._files.has_changed(), self._postponed
+        if postponed is None:
+            return has_changed
+        is_open = postponed.open_file is not None and self._source.writers.is_open(postponed.open_file)
+        if self._files.is_at_rest and not is_open and (has_changed or now >= postponed.until):
+            self.begin(postponed.reading.why, is_asked=postponed.reading.is_asked)
+        return False
 
     def read_former(self, configuration: Configuration) -> ClusterSpec | None:
         """Read a configuration of the history, and wait for it; return None if it cannot be used, and tell the user."""
-        self.begin("", configuration)
-        if self._reading is None:
-            return None
-        select.select(self.fds, [], [], READ_DEADLINE_S)
-        return self.finish(None)
+        watch = SourceWatch(self._source, lambda _: None)
+        if watch.begin("", configuration):
+            select.select(watch.fds, [], [], READ_DEADLINE_S)
+        if (spec := watch.finish(None)) is None:
+            self._say(f"a configuration of the history cannot be used any more:\n{watch.refusal}")
+        return spec
 
-    def begin(self, why: str, former: Configuration | None = None) -> bool:
+    def begin(self, why: str, former: Configuration | None = None, *, is_asked: bool = True) -> bool:
         """Begin to read the files, and give up an earlier reading, which is out of date; return whether it has begun.
 
         Args:
             why: the reason, for the user.
             former: a configuration of the history, to read instead.
+            is_asked: an operator wants the files as they are, even if one has become empty or was just removed.
         """
         if self._source is None:
             return False
@@ -133,7 +166,10 @@ class SourceWatch:
         except OperationError as error:
             self._refuse(why, error)
             return False
-        self._reading = _Reading(pending=pending, why=why, give_up_at=time.monotonic() + READ_DEADLINE_S)
+        give_up_at = time.monotonic() + READ_DEADLINE_S
+        self._reading = _Reading(
+            pending=pending, why=why, give_up_at=give_up_at, is_asked=is_asked, is_of_files=former is None
+        )
         return True
 
     def take_as_read(self) -> None:
@@ -166,19 +202,8 @@ class SourceWatch:
             self._say(f"{why}, and {self.refusal}; everything continues as before")
             return None
         reading, self._reading = self._reading, None
-        try:
-            spec = reading.pending.result()
-        except ConfigError as error:
-            # The remedy may be a change of a file that only the refused configuration names.
-            named = () if error.read is None else error.read.watched
-            self._files.follow((*self._in_force, *named), read_at_ns=self._read_at_ns)
-            if error.spec is None or not (running is None or lacks_nothing_new(running, error.spec)):
-                self._refuse(why, error)
-                return None
-            spec = replace(error.spec, origin=error.configuration)
-            why = f"{why}; this machine still lacks something:\n{error}"
-        except OperationError as error:
-            self._refuse(why, error)
+        spec, why = self._take_result(reading, running)
+        if spec is None:
             return None
         if running is not None and spec.name != running.name:
             self.refusal = (
@@ -197,8 +222,63 @@ class SourceWatch:
             self._say(why)
         return spec
 
+    def _take_result(self, reading: _Reading, running: ClusterSpec | None) -> tuple[ClusterSpec | None, str]:
+        """Return the specification of finished files without errors, or None; and the line that announces it."""
+        try:
+            spec = reading.pending.result()
+        except ConfigError as error:
+            if self._is_unfinished(reading, error.read, error.spec, running):
+                return None, ""
+            if error.spec is None or not (running is None or lacks_nothing_new(running, error.spec)):
+                self._refuse(reading.why, error)
+                return None, ""
+            why = f"{reading.why}; this machine still lacks something:\n{error}"
+            return replace(error.spec, origin=error.configuration), why
+        except OperationError as error:
+            self._refuse(reading.why, error)
+            return None, ""
+        return None if self._is_unfinished(reading, spec.origin, spec, running) else spec, reading.why
+
+    def _is_unfinished(
+        self, reading: _Reading, read: Configuration | None, spec: ClusterSpec | None, running: ClusterSpec | None
+    ) -> bool:
+        """Return whether the files are in a passing state; then tell the user, and read them again when it is over.
+
+        Args:
+            reading: has ended.
+            read: what it has read.
+            spec: what it has made of that; None: the files have errors.
+            running: the present specification.
+        """
+        if self._source is None or read is None or not reading.is_of_files:
+            return False
+        # The remedy may be a change of a file that only the refused configuration names.
+        self._files.follow((*self._in_force, *read.watched), read_at_ns=self._read_at_ns)
+        self._source.writers.follow((*map(str, self._source.files), *read.contents, *read.watched, *self._in_force))
+        emptied: str | None = None
+        removed: tuple[str, ...] = ()
+        if not reading.is_asked and spec is not None and running is not None and running.origin is not None:
+            emptied = unfinished_files.find_emptied(running.origin, read)
+            removed = unfinished_files.find_removed(running.origin, read, has_balancer=spec.balancer is not None)
+        now = time.monotonic()
+        self._removed_at = {file: self._removed_at.get(file, now) for file in removed}
+        last = max(self._removed_at, key=self._removed_at.__getitem__, default=None)
+        if (file := self._source.writers.find_unfinished(read.contents)) is not None:
+            self.refusal = unfinished_files.describe_open(file)
+            self._postponed = _Postponed(reading=reading, open_file=file)
+        elif emptied is not None:
+            self.refusal = unfinished_files.describe_emptied(emptied)
+        elif last is not None and now < (until := self._removed_at[last] + unfinished_files.REMOVAL_WAIT_S):
+            self.refusal = unfinished_files.describe_removed(last)
+            self._postponed = _Postponed(reading=reading, until=until)
+        else:
+            return False
+        self._say(f"{reading.why}; everything continues as before: {self.refusal}")
+        return True
+
     def cancel(self) -> None:
-        """Give up the present reading."""
+        """Give up the present reading, or a postponed one."""
+        self._postponed = None
         if self._reading is not None:
             reading, self._reading = self._reading, None
             reading.pending.cancel()

@@ -44,7 +44,13 @@ from quaestor_actors.adapters.machine import disk_faults, systemd
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
 from quaestor_actors.adapters.machine.user_name import owner_name, user_name
 from quaestor_actors.adapters.members import processes
-from quaestor_actors.adapters.records import cluster_marks, refused_configuration, runtime_directory, store_file
+from quaestor_actors.adapters.records import (
+    cluster_marks,
+    kept_secrets,
+    refused_configuration,
+    runtime_directory,
+    store_file,
+)
 from quaestor_actors.adapters.records.cluster_marks import Role
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock
 from quaestor_actors.core.configuration import Configuration
@@ -159,7 +165,8 @@ class Guardian:
         self._logs = runtime_directory.log_directory(environ, spec.name)
         self._log_path = self._logs / f"system{environ.get('QUAESTOR_LOGFILE_SUFFIX', '')}.log"
         self._log: SystemLog | None = None
-        self._changes = Changes(self._logs, self._say, runtime=self._directory)
+        lasting = kept_secrets.find_lasting_directory(environ, self._logs)
+        self._changes = Changes(self._logs, self._say, runtime=self._directory, lasting=lasting)
         self._folders = (base_directory, self._directory, self._agents_directory)
         self._other_directories = [each / spec.name for each in runtime_directory.other_base_directories(environ)]
         self._stop_at: float | None = None
@@ -519,7 +526,7 @@ class Guardian:
             return
         self._wish = wish
         self._service.reloading()
-        if not self._source.begin(why, former):
+        if not self._source.begin(why, former, is_asked=wish.how != SAVED):
             self._note_refusal(self._source.refusal)
             self._service.reloaded(self._spec)
 
