@@ -42,6 +42,7 @@ agents:
     # recyclingIntervalHours: 0            # age at which an idle member is replaced; 0: never
     # recyclingMemoryMegabytes: 0          # size at which an idle member is replaced; 0: never
     # maxUnavailable: 1                    # members out of service at once for recycling or changes
+    # neverRunTwice: false                 # true for a database or a queue: one member, which stops first
     # workingDirectory: .                  # from this directory; default: where the cluster was started
     # logMaxMegabytes: 10                  # size at which the output file is rotated
     # excludeFromServiceRegistry: false

@@ -49,6 +49,7 @@ from quaestor_actors.config.notify import read_notify
 from quaestor_actors.config.store import check_store_keys, store_spec, warn_of_other_stores
 from quaestor_actors.config.yaml.report import Place, Report, place_of
 from quaestor_actors.config.yaml.values import is_null
+from quaestor_actors.core.agent.known_programs import describe_risk
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.core.restart import Intensity
 from quaestor_actors.core.spec import (
@@ -436,6 +437,8 @@ def _spec(
         limit_places=places_of_limits(agent, report),
     )
     spec = with_release(spec, folder, context.links)
+    if (risk := describe_risk(spec)) is not None:
+        report.warn(agent.section.place_of("executablePath"), "; ".join(risk))
     if etcd is not None and agent is etcd.agent:
         spec = with_derived_arguments(
             etcd, spec, cluster=context.cluster, folder=folder, environ=environ, report=report

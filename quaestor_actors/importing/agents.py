@@ -7,6 +7,7 @@ import unicodedata
 from dataclasses import dataclass, field
 from typing import Final
 
+from quaestor_actors.core.agent.known_programs import recognise_command, recognise_image
 from quaestor_actors.core.placeholders import filled
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER
 from quaestor_actors.importing.references import has_marks
@@ -56,6 +57,8 @@ class Agent:
     origin: Origin
     program: str = ""
     """The name by which the source refers to it. Several agents may come from one program."""
+    image: str = ""
+    """The image of its container in the source; empty: it has none."""
     keys: dict[str, Entry] = field(default_factory=dict)
     variables: dict[str, Entry] = field(default_factory=dict)
     waits: list[Wait] = field(default_factory=list)
@@ -87,6 +90,19 @@ class Agent:
         else:
             self.set("processCount", 0, origin)
             self.note(origin, setting, "became processCount: 0; `quaestor scale` starts the agent")
+
+    def forbid_successors(self) -> None:
+        """Keep a well-known database or queue from getting a second process on its data."""
+        arguments = self.get("commandLineArguments")
+        words = [str(self.get("executablePath") or ""), *(arguments if isinstance(arguments, list) else ())]
+        known = recognise_command(words) or recognise_image(self.image)
+        if known is None or "schedule" in self.keys:
+            return
+        count = self.get("processCount")
+        key, value = ("maxSurge", 0) if isinstance(count, int | float) and count > 1 else ("neverRunTwice", True)
+        self.set(key, value)
+        effect = "a change stops the old process before it starts the new one"
+        self.note(self.origin, self.program, f"looks like {known}, so it got {key}: {str(value).lower()}; {effect}")
 
     def make_job(self, schedule: str, origin: Origin) -> None:
         """Let the agent run by a schedule, without the keys that only agents with lasting members have."""

@@ -85,6 +85,8 @@ def _imported(paths: Sequence[Path], kind: str | None, found: Import) -> Import:
         raise Origin(files[0]).error(f"has no programs of {found.kind} to import; {_why_none(found.notes)}")
     found.name = found.name or (files[0] if is_folder(files[0]) else files[0].parent).name
     found.link()
+    for agent in found.agents:
+        agent.forbid_successors()
     found.note_placeholders()
     return found
 

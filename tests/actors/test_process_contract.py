@@ -39,6 +39,7 @@ SCRIPTS = {
     "has a child": "sleep 1000 & echo $!; exec sleep 1000",
     "leaves a child": "sleep 1000 & echo $!; exit 0",
     "has a detached child": "sleep 0.1; setsid sleep 1000 & echo $!; exec sleep 1000",
+    "has a child without environment": "sleep 0.1; env -i setsid sh -c 'echo $$; exec sleep 1000' & exec sleep 1000",
 }
 
 
@@ -395,6 +396,21 @@ def test__detached_child__has_the_tag__and_is_no_member(machine: Machine) -> Non
     assert machine.lives(child.process.pid)
     machine.processes.kill(child)
     machine.processes.forget(child)
+
+
+def test__child_without_the_mark__is_found_by_the_whole_mark(tmp_path: Path) -> None:
+    machine = RealMachine(tmp_path)
+    watched = machine.start("has a child without environment")
+    child = processes.watch_pid(machine.child_of(watched))
+    assert child is not None
+    try:
+        machine.end()
+        assert child.process in processes.find_remains(TAG)
+        assert child.process not in processes.find_remains(TAG.replace(" 3 ", " 4 "))
+    finally:
+        processes.kill(child)
+        processes.forget(child)
+        processes.forget(watched)
 
 
 def test__memory__of_live_processes_only(machine: Machine) -> None:

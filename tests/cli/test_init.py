@@ -20,7 +20,7 @@ from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluste
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 
-PROGRAMS = ("python", "python3", "pytho3", "node", "java", "uvicorn", "server")
+PROGRAMS = ("python", "python3", "pytho3", "node", "java", "uvicorn", "server", "redis-server")
 EXAMPLE = "quaestor init --service Greeter -- python server.py {Port}"
 
 
@@ -57,6 +57,12 @@ def refused(*arguments: str) -> str:
     assert (answer.code, answer.out) == (2, "")
     assert sorted(Path().iterdir()) == before
     return answer.err.partition("Error: ")[2].strip()
+
+
+@pytest.mark.parametrize(("count", "keys"), [("1", (True, None)), ("2", (False, 0))])
+def test__database__gets_no_successor(count: str, keys: tuple[bool, int | None]) -> None:
+    agent = first_agent(quaestor("init", "--count", count, "--", "redis-server", "--port", "{Port}"))
+    assert (agent.never_run_twice, agent.recycling.max_surge) == keys
 
 
 def test__service__is_balanced_on_free_ports(folder: Path) -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from quaestor_actors.cli.findings.configuration import of_configuration
 from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, load_cluster
 from quaestor_actors.core.agent.launch import fingerprints
 from quaestor_actors.core.agent.rules import max_surge_of
@@ -41,6 +42,32 @@ def test__never_run_twice__allows_no_successor(tmp_path: Path, keys: str, defaul
 def test__never_run_twice__with_max_surge__is_an_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"agents\.Db\.maxSurge: contradicts neverRunTwice"):
         load(tmp_path, "Db: {executablePath: sh, neverRunTwice: true, maxSurge: 1}")
+
+
+def test__never_run_twice__with_two_members__is_an_error(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=r"Db\.processCount: 2 members contradict neverRunTwice; .* maxSurge: 0"):
+        load(tmp_path, "Db: {executablePath: sh, neverRunTwice: true, processCount: 2}")
+
+
+@pytest.mark.parametrize(
+    ("keys", "remedy"),
+    [
+        ("probe: tcp", "add neverRunTwice: true"),
+        ("probe: tcp, ports: [22379]", "add neverRunTwice: true"),
+        ("probe: tcp, processCount: 2", "add maxSurge: 0"),
+        ("probe: tcp, neverRunTwice: true", None),
+        ("probe: tcp, maxSurge: 1", None),
+        ("probe: none", None),
+    ],
+)
+def test__database_that_may_get_a_successor__check_and_doctor_warn(
+    tmp_path: Path, keys: str, remedy: str | None
+) -> None:
+    loaded = load(tmp_path, f"Db: {{executablePath: env, commandLineArguments: redis-server, {keys}}}")
+    risk = "Db runs Redis, and a change or a rolling restart may start a second process on its data"
+    assert [each.partition("executablePath: ")[2] for each in loaded.warnings] == [f"{risk}; {remedy}"] * bool(remedy)
+    found = [each for each in of_configuration(loaded.spec, tmp_path) if each.check == "configuration"]
+    assert [(each.what, each.remedy) for each in found] == [(risk, remedy)] * bool(remedy)
 
 
 def test__both_keys__added__are_in_the_plan_and_replace_no_member(tmp_path: Path) -> None:

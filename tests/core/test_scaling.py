@@ -41,6 +41,14 @@ def test__fewer__stops_the_last_ones() -> None:
     assert actions("Free", 0) == [("stop", "Free/1"), ("stop", "Free/2")]
 
 
+def test__never_run_twice__has_one_member_at_most() -> None:
+    spec = replace(SPEC, agents=(replace(FREE, process_count=0, never_run_twice=True),))
+    assert isinstance(scaled(spec, "Free", 1), ClusterSpec)
+    assert scaled(spec, "Free", 2) == Unscalable(
+        reason="Free has `neverRunTwice`, so it cannot have 2 members: they would use the same data"
+    )
+
+
 def test__same_number__changes_nothing() -> None:
     assert scaled(SPEC, "Free", 2) == SPEC
 

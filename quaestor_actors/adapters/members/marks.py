@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import proc_stat
-from quaestor_actors.core.member.marks import Marked, brand_of, by_supervisors, is_branded
+from quaestor_actors.core.member.marks import Marked, belongs_to, brand_of, by_supervisors, is_branded
 from quaestor_actors.core.process_id import ProcessId
 
 MEMBER_VARIABLE = "QUAESTOR_MEMBER"
@@ -75,18 +75,19 @@ def find_remains(prefix: str) -> dict[ProcessId, str]:
     """Return every live process with such a mark whose member has ended, or that has left its member's session.
 
     For most processes the brand is enough, and reading it is a hundred times as fast as reading an environment.
+    If the prefix is a whole mark, the brand also shows processes that have overwritten their environment with a title.
     """
     found = {}
     for pid in proc_stat.pids():
-        if not _may_remain(pid) or (mark := _mark(pid, prefix)) is None:
+        if not _may_remain(pid, brand := _brand(pid)):
             continue
-        if (ticks := proc_stat.start_ticks(pid)) is not None:
+        mark = prefix if belongs_to(brand, prefix) else _mark(pid, prefix)
+        if mark is not None and (ticks := proc_stat.start_ticks(pid)) is not None:
             found[ProcessId(pid=pid, start_ticks=ticks)] = mark.removeprefix(prefix)
     return found
 
 
-def _may_remain(pid: int) -> bool:
-    brand = _brand(pid)
+def _may_remain(pid: int, brand: int) -> bool:
     if brand == resource.RLIM_INFINITY or is_branded(brand, pid):
         return False
     try:

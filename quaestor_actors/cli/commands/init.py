@@ -17,6 +17,7 @@ import click
 
 from quaestor_actors.cli.drawing.starter import Starter, starter_text
 from quaestor_actors.cli.new_configuration import directory_option, force_option, new_file_in, option_for
+from quaestor_actors.core.agent.known_programs import recognise_command
 from quaestor_actors.core.operator.scaling import MOST_MEMBERS
 from quaestor_actors.core.placeholders import PORT
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, WORKER
@@ -148,6 +149,7 @@ def starter_of(
         services=tuple(dict.fromkeys(services)),
         count=count,
         balancer_file=balancer_file,
+        known_program=recognise_command(words),
     )
     _check(starter)
     return starter

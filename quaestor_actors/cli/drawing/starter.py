@@ -31,6 +31,8 @@ class Starter:
     count: int = 1
     balancer_file: str = ""
     """The name of a file that sets up the balancer already; empty: there is none."""
+    known_program: str | None = None
+    """The database or queue that the program is; None: it is no well-known one."""
 
     @property
     def has_port(self) -> bool:
@@ -55,6 +57,7 @@ def starter_text(starter: Starter) -> str:
         f"    workingDirectory: {_plain(starter.working_directory)}  # relative to this file",
         f"    processCount: {starter.count}",
         *_health(starter),
+        *_second_process(starter),
         "    clusterShutdownAction: Kill  # members stop with the cluster; with None they keep running",
         *([] if starter.variables else ["    # environmentVariables: {LOG_LEVEL: debug}"]),
         "    # startupWaitSeconds: 8  # a new member must serve within this time",
@@ -105,6 +108,16 @@ def _health(starter: Starter) -> list[str]:
         "    # serviceNames: [Greeter]  # gRPC services, in place of `probe`; then the balancer below can name them",
         fixed,
     ]
+
+
+def _second_process(starter: Starter) -> list[str]:
+    """Return the lines on whether a change may start the new process beside the old one."""
+    if starter.known_program is not None:
+        key = "neverRunTwice: true" if starter.count == 1 else "maxSurge: 0"
+        return [f"    {key}  # the old process of {starter.known_program} stops before the new one starts"]
+    if starter.services or starter.count > 1:
+        return []
+    return ["    # neverRunTwice: true  # for a database or a queue: the old process stops before the new one starts"]
 
 
 def _balancer(starter: Starter) -> list[str]:

@@ -15,6 +15,7 @@ import psutil
 from quaestor_actors.adapters.members import limit_rights, processes
 from quaestor_actors.adapters.records import alert_file, runtime_directory
 from quaestor_actors.cli.findings.etcd import of_endpoints
+from quaestor_actors.core.agent.known_programs import describe_risk
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.operator.certificates import certificates_of
@@ -48,6 +49,7 @@ def of_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
     yield from _of_certificates(spec)
     yield from _of_receivers(spec, directory)
     yield from _of_limits(spec, directory)
+    yield from _of_successors(spec)
     is_running = runtime_directory.is_running(directory)
     runs_etcd = any(agent.agent_type == KEY_VALUE_STORE and agent.executable for agent in spec.agents)
     for store in spec.stores:
@@ -63,6 +65,15 @@ def of_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
         where = f"launcher pid {launcher}"
     if most != resource.RLIM_INFINITY and (found := of_descriptors(most, members=members, where=where)) is not None:
         yield found
+
+
+def _of_successors(spec: ClusterSpec) -> Iterator[Finding]:
+    """Yield the databases and queues that may get a second process."""
+    for agent in spec.agents:
+        if (risk := describe_risk(agent)) is not None:
+            what, remedy = risk
+            where = f"agent {agent.agent_type}"
+            yield Finding(check="configuration", severity=Severity.WARNING, what=what, where=where, remedy=remedy)
 
 
 def _of_limits(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:

@@ -23,9 +23,8 @@ def check_supervision(agent: AgentSection, report: Report) -> None:
     section, keys = agent.section, agent.section.keys
     if "periodSeconds" in section.entries and "intensity" not in section.entries.keys() | section.broken:
         report.fault(section.place_of("periodSeconds"), "needs intensity, the number of restarts within the period")
-    if keys.never_run_twice and keys.max_surge:
-        message = "contradicts neverRunTwice: a successor is a second process of its member; remove one of them"
-        report.fault(section.place_of("maxSurge"), message)
+    if keys.never_run_twice:
+        _check_runs_once(agent, report)
     if keys.restart is RestartType.PERMANENT and "restart" not in section.broken:
         _check_ends(section, report)
     is_complete = not section.broken & {"backoffInitialSeconds", "backoffMaxSeconds"}
@@ -38,6 +37,18 @@ def check_supervision(agent: AgentSection, report: Report) -> None:
         report.fault(section.place_of(given), message)
         return
     _check_reachable(section, report)
+
+
+def _check_runs_once(agent: AgentSection, report: Report) -> None:
+    """Report keys that ask for a second process of an agent with `neverRunTwice`."""
+    section, keys = agent.section, agent.section.keys
+    if keys.max_surge:
+        message = "contradicts neverRunTwice: a successor is a second process of its member; remove one of them"
+        report.fault(section.place_of("maxSurge"), message)
+    if keys.process_count > 1:
+        remedy = "if each has its own data, write maxSurge: 0 in place of neverRunTwice"
+        place = section.place_of("processCount" if agent.floating is None else "floating")
+        report.fault(place, f"{keys.process_count} members contradict neverRunTwice; {remedy}")
 
 
 def _check_ends(section: Section[AgentKeys], report: Report) -> None:

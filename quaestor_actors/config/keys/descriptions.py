@@ -191,8 +191,9 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
             " 0 for members that are not `permanent` or have `probe: none`."
         ),
         "neverRunTwice": (
-            "A member's process ends before its next one starts, so it never has a successor. For databases, "
-            "queues and other programs that need their data for themselves. Default: false."
+            "The agent has at most one member on a host, whose process ends before its next one starts. For "
+            "databases, queues and other programs that need their data for themselves. `check` and `doctor` "
+            "warn of a well-known one that may get a successor. Default: false."
         ),
         "settleSeconds": "How long the first successor must serve before the others follow. Default: 5.",
         "logMaxMegabytes": "The size at which a member's log is rotated. 0: never. Default: 10.",

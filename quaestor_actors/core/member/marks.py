@@ -29,6 +29,11 @@ def is_branded(brand: int, pid: int) -> bool:
     return brand & ((1 << _PID_BITS) - 1) == pid
 
 
+def belongs_to(brand: int, mark: str) -> bool:
+    """Return whether a brand is that of the process with this mark, or was inherited from it."""
+    return brand >> _PID_BITS == brand_of(0, mark) >> _PID_BITS
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Marked:
     """A live process that leads a session and has a member's mark."""
@@ -48,7 +53,7 @@ class Marked:
     @property
     def is_branded(self) -> bool:
         """Whether it has a brand that belongs to its mark, its own or an inherited one."""
-        return self.brand >> _PID_BITS == brand_of(0, self.mark) >> _PID_BITS
+        return belongs_to(self.brand, self.mark)
 
 
 def by_supervisors(marked: Iterable[Marked]) -> list[Marked]:

@@ -48,6 +48,8 @@ def _why_not(agent: AgentSpec, count: int) -> str | None:
         return f"the members of {name} float among the hosts; set `count` of `floating` in the configuration instead"
     if not 0 <= count <= MOST_MEMBERS:
         return f"{name} can have 0 to {MOST_MEMBERS} members on a host, not {count}"
+    if agent.never_run_twice and count > 1:
+        return f"{name} has `neverRunTwice`, so it cannot have {count} members: they would use the same data"
     if agent.ports and count > len(agent.ports):
         is_short = len(agent.ports) <= _NAMED_PORTS
         ports = ", ".join(map(str, agent.ports)) if is_short else f"{agent.ports[0]} to {agent.ports[-1]}"

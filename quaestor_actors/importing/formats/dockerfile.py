@@ -20,6 +20,8 @@ class Image:
     directory: str = ""
     variables: dict[str, tuple[str | None, Origin]] = field(default_factory=dict)
     """Those of ENV, each with its line. None stands for a value that only the build knows."""
+    base: str = ""
+    """The image from which its first stage is built."""
 
 
 def read_dockerfile(source: Source, target: str = "") -> Image:
@@ -30,7 +32,7 @@ def read_dockerfile(source: Source, target: str = "") -> Image:
         rest = re.sub(r"\\[ \t]*\n(?:[ \t]*#.*\n)*", "", found[2]).strip()
         match found[1].upper():
             case "FROM" if words := [word for word in rest.lower().split() if not word.startswith("--")]:
-                image = stages[words[-1]] = replace(stages.get(words[0], Image()))
+                image = stages[words[-1]] = replace(stages.get(words[0], Image(base=words[0])))
             case "ENTRYPOINT":
                 image.entrypoint = _words(rest)
             case "CMD":

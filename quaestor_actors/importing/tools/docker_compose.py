@@ -34,7 +34,7 @@ _NO_TOTAL: Final = "restarts have no total limit; `intensity` limits them within
 _NO_IMAGE: Final = "there are no images; install the program and what it needs on this machine"
 _NO_PROGRAM: Final = "only its image knows the program; add executablePath, or remove the agent"
 _REASONS: Final = {
-    "image build* pull_policy platform": _NO_IMAGE,
+    "build* pull_policy platform": _NO_IMAGE,
     "ports expose": "no ports are mapped: the program listens at its own port, on this machine",
     "volumes* tmpfs configs secrets": "nothing is mounted: the program sees the files of this machine",
     "network* links external_links hostname domainname extra_hosts dns*": "all programs share the network of this "
@@ -157,6 +157,13 @@ def _image(agent: Agent, settings: Settings, folder: Path, found: Import) -> tup
     return image, context
 
 
+def _image_name(settings: Settings) -> str:
+    """Return the name of a service's image, with the defaults of its variables; it stays among the notes."""
+    node = settings.take("image")
+    settings.note("image", _NO_IMAGE)
+    return re.sub(r"\$\{\w+:?-([^}]*)\}", r"\1", node.value) if node and isinstance(node.value, str) else ""
+
+
 def _mounts(settings: Settings, folder: Path) -> dict[str, str]:
     """Return the folders of this machine that a service mounts, by their paths in the container."""
     mounts = {}
@@ -188,6 +195,7 @@ def _on_this_machine(words: Sequence[str], mounts: Mapping[str, str]) -> list[st
 def _start(agent: Agent, settings: Settings, folder: Path, found: Import) -> dict[str, str]:
     """Give an agent its program and its folder; return the folders of this machine that the container sees."""
     image, context = _image(agent, settings, folder, found)
+    agent.image = image.base or _image_name(settings)
     # A Dockerfile usually copies the folder from which it is built to its WORKDIR.
     mounts = {image.directory: context} | _mounts(settings, folder)
     directory = _outside(settings.text("working_dir") or image.directory, mounts)

@@ -1,0 +1,133 @@
+"""Recognises well-known programs of which two processes must not run at once: databases, queues and schedulers."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+from pathlib import PurePath
+from typing import Final
+
+from quaestor_actors.core.agent.rules import max_surge_of
+from quaestor_actors.core.spec import AgentSpec
+
+_KNOWN: Final = {
+    "Redis": ("redis-server redis-stack-server redis-sentinel", "redis redis-stack redis-stack-server"),
+    "Valkey": ("valkey-server valkey-sentinel", "valkey"),
+    "KeyDB": ("keydb-server", "keydb"),
+    "PostgreSQL": ("postgres postmaster pg_ctl pg_ctlcluster", "postgres postgresql postgis pgvector timescaledb"),
+    "MySQL": ("mysqld mysqld_safe", "mysql mysql-server percona percona-server"),
+    "MariaDB": ("mariadbd mariadbd-safe", "mariadb"),
+    "MongoDB": ("mongod", "mongo mongodb mongodb-community-server"),
+    "Cassandra": ("cassandra", "cassandra"),
+    "ClickHouse": ("clickhouse-server", "clickhouse clickhouse-server"),
+    "CockroachDB": ("cockroach", "cockroach"),
+    "CouchDB": ("couchdb", "couchdb"),
+    "Elasticsearch": ("elasticsearch", "elasticsearch"),
+    "OpenSearch": ("opensearch", "opensearch"),
+    "Meilisearch": ("meilisearch", "meilisearch"),
+    "InfluxDB": ("influxd influxdb3", "influxdb"),
+    "Neo4j": ("neo4j", "neo4j"),
+    "Prometheus": ("prometheus", "prometheus"),
+    "MinIO": ("minio", "minio"),
+    "etcd": ("etcd", "etcd"),
+    "ZooKeeper": ("zkserver zookeeper-server-start", "zookeeper cp-zookeeper"),
+    "Kafka": ("kafka-server-start", "kafka kafka-native cp-kafka"),
+    "Redpanda": ("redpanda", "redpanda"),
+    "RabbitMQ": ("rabbitmq-server", "rabbitmq"),
+    "NATS": ("nats-server nats-streaming-server", "nats nats-streaming"),
+    "ActiveMQ": ("activemq artemis", "activemq activemq-classic activemq-artemis"),
+    "NSQ": ("nsqd", ""),
+    "Mosquitto": ("mosquitto", "eclipse-mosquitto"),
+    "beanstalkd": ("beanstalkd", "beanstalkd"),
+}
+"""The names of each one's programs, in small letters and without `.sh`; and the last part of its images' names."""
+
+_BY_PROGRAM: Final = {each: name for name, (programs, _) in _KNOWN.items() for each in programs.split()}
+_BY_IMAGE: Final = {each: name for name, (_, images) in _KNOWN.items() for each in images.split()}
+_BY_JAVA_CLASS: Final = {"kafka.Kafka": "Kafka", "org.apache.zookeeper.server.quorum.QuorumPeerMain": "ZooKeeper"}
+
+_SHELLS: Final = frozenset({"sh", "bash", "dash", "ash", "zsh"})
+_WRAPPERS: Final = re.compile(
+    r"exec|env|nice|ionice|nohup|setsid|stdbuf|taskset|numactl|sudo|runuser|setpriv|chpst|tini|dumb-init|"
+    r"docker-entrypoint|python[\d.]*|uvx?|poetry|pipenv|pdm|run"
+)
+"""Programs that run the command in their further arguments."""
+_WRAPPERS_WITH_USER: Final = frozenset({"gosu", "su-exec", "setuidgid", "s6-setuidgid"})
+_USER_OPTIONS: Final = frozenset({"-u", "--user", "-g", "--group"})
+_NO_PROGRAM: Final = re.compile(r"-.*|\w+=.*|[\d,-]+", re.DOTALL)
+_CONTAINER_FLAGS: Final = re.compile(
+    r"-[ditP]+|--(?:rm|init|detach|interactive|tty|privileged|read-only|replace)|.*=.*"
+)
+"""The options of `docker run` after which no value follows."""
+
+
+def recognise_command(words: Sequence[str]) -> str | None:
+    """Return the name of the well-known program that a command runs, also through shells and wrappers; else None."""
+    rest, wrapper = iter(words), ""
+    for word in rest:
+        program = PurePath(word).name.lower().removesuffix(".sh")
+        if program in _WRAPPERS_WITH_USER or (word in _USER_OPTIONS and not wrapper.startswith("python")):
+            next(rest, None)
+        elif _WRAPPERS.fullmatch(program):
+            wrapper = program
+        elif not _NO_PROGRAM.fullmatch(word):
+            return _recognise_program(program, list(rest))
+    return None
+
+
+def recognise_image(image: str) -> str | None:
+    """Return the name of the well-known program in an image such as `docker.io/bitnami/redis:7`; else None."""
+    return _BY_IMAGE.get(image.partition("@")[0].rpartition("/")[2].partition(":")[0].lower())
+
+
+def describe_risk(agent: AgentSpec) -> tuple[str, str] | None:
+    """Return the risk and the remedy if a well-known program may get a successor that nobody has asked for."""
+    if agent.executable is None or agent.recycling.max_surge is not None or not max_surge_of(agent):
+        return None
+    if (known := recognise_command([agent.executable, *shlex.split(agent.arguments)])) is None:
+        return None
+    risk = f"{agent.agent_type} runs {known}, and a change or a rolling restart may start a second process on its data"
+    return risk, f"add {'neverRunTwice: true' if agent.process_count <= 1 else 'maxSurge: 0'}"
+
+
+def _recognise_program(program: str, arguments: list[str]) -> str | None:
+    if program in _SHELLS:
+        at = next((at for at, word in enumerate(arguments, 1) if re.fullmatch("-[a-z]*c", word)), None)
+        commands = [arguments] if at is None else _split_script(" ".join(arguments[at : at + 1]))
+        return next(filter(None, map(recognise_command, commands)), None)
+    if program in {"docker", "podman"} and "run" in arguments:
+        return recognise_image(_find_image(arguments[arguments.index("run") + 1 :]))
+    if program == "java":
+        return next(filter(None, map(_BY_JAVA_CLASS.get, arguments)), None)
+    if program == "celery":
+        # Each copy would send every periodic task.
+        return "Celery beat" if {"beat", "--beat", "-B"} & set(arguments) else None
+    if program == "clickhouse" and arguments[:1] == ["server"]:
+        return "ClickHouse"
+    return _BY_PROGRAM.get(program)
+
+
+def _split_script(script: str) -> Iterator[list[str]]:
+    """Yield the simple commands of a shell's script."""
+    lexer = shlex.shlex(script.replace("\\\n", "").replace("\n", "\n;"), posix=True, punctuation_chars=";&|()")
+    lexer.whitespace_split = True
+    try:
+        words = list(lexer)
+    except ValueError:
+        # A quote is not closed. The shell will say so.
+        return
+    for is_operator, command in groupby(words, key=lambda word: not word.strip(";&|()")):
+        if not is_operator:
+            yield list(command)
+
+
+def _find_image(arguments: Sequence[str]) -> str:
+    rest = iter(arguments)
+    for word in rest:
+        if not word.startswith("-"):
+            return word
+        if not _CONTAINER_FLAGS.fullmatch(word):
+            next(rest, None)
+    return ""
