@@ -7,18 +7,19 @@ from contextlib import closing
 from dataclasses import replace
 
 import pytest
-from support.grpc_servers import TinyServer, load_response, registration
+from support.grpc_servers import NOT_SERVING, TinyServer, load_response, registration
 from support.plain_servers import AnswerServer
 from support.ports import free_port
 from support.running_balancer import RunningBalancer
 from support.waiting import wait_until
 
-from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, ServiceLocations
+from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, LocationWithheld, ServiceLocations
 from quaestor_actors.core.balancing.objections import Protocols, find_objection
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.offer_question import OfferQuestion
 from quaestor_actors.core.spec import DnsSpec, XdsSpec
+from quaestor_actors.worker import shared_port
 
 
 @pytest.fixture
@@ -72,6 +73,21 @@ def test__server_of_another_protocol__has_to_be_in_dns(running: RunningBalancer)
         wait_until(lambda: "refused" in ask(running, new, old))
         with AnswerServer(port=new.location.port, awaits_request=False):
             wait_until(lambda: not ask(running, new, old))
+
+
+def test__last_location_hands_its_port_over__it_stays_offered(running: RunningBalancer) -> None:
+    with TinyServer(report_load=load_response) as old:
+        location = registration(old.port)
+        running.register(location)
+        running.expect_offered(location)
+        with TinyServer(old.port, report_load=lambda: load_response(capacity=7)) as successor:
+            # As a server of the SDK does. Both sockets are in this process, and the second one is the successor's.
+            shared_port.give_to_successor(old.port)
+            old.set("Worker", NOT_SERVING)
+            wait_until(lambda: (now := running.status_of(location)) and now.report and now.report.request_capacity == 7)
+            assert not [each for each in running.heard.items if isinstance(each, LocationWithheld)]
+            successor.set("Worker", NOT_SERVING)
+            assert "NOT_SERVING" in running.expect_withheld(location)
 
 
 def view_of(*registrations: Registration) -> LiveView:

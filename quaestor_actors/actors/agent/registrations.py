@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from thespian.actors import ActorAddress
 
@@ -35,12 +36,23 @@ class AgentRegistrations:
     ) -> None:
         """Send all registrations to a new registry."""
         self._registry, self._introduction = registry, introduction
-        self._announce(registrations)
+        self._announce(self._keep_incarnations(registrations))
 
     def update(self, registrations: MemberRegistrations) -> None:
         """Send all registrations again if any of them has changed."""
-        if registrations != self._registered:
-            self._announce(registrations)
+        if (current := self._keep_incarnations(registrations)) != self._registered:
+            self._announce(current)
+
+    def _keep_incarnations(self, by_member: MemberRegistrations) -> MemberRegistrations:
+        """Return the registrations with the incarnations under which their locations are known.
+
+        A successor on a shared port has a later one. For that, balancers would drop the location, and check it anew.
+        """
+        known = {each.location: each.incarnation for of_member in self._registered.values() for each in of_member}
+        return {
+            name: tuple(replace(each, incarnation=known.get(each.location, each.incarnation)) for each in of_member)
+            for name, of_member in by_member.items()
+        }
 
     def _announce(self, by_member: MemberRegistrations) -> None:
         if self._registry is None:

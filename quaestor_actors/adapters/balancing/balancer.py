@@ -58,11 +58,13 @@ from quaestor_actors.core.balancing.live_view import (
     discover,
     discover_top,
     handed_out_elsewhere,
+    is_last_usable,
 )
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.objections import Protocols, find_objection
 from quaestor_actors.core.balancing.ranking import Ranking
 from quaestor_actors.core.location import ClientTls, Location, Registration
+from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.metrics.tallies import discover_file
 from quaestor_actors.core.offer_question import OfferQuestion
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
@@ -75,6 +77,10 @@ if TYPE_CHECKING:
 
 HEARTBEAT_INTERVAL_S = 300.0
 """The period of health checks. Load requests are more frequent and find a hung location first."""
+
+SUCCESSOR_TRIES = 3
+"""So many new connections look for a successor on the port of a service's last location when that says NOT_SERVING.
+While two processes listen, a connection may reach either."""
 
 NEWS_PAUSE_S = 0.02
 """The pause after which the loop hears of further hand-outs. Waking it for each would take longer than the answer."""
@@ -266,6 +272,8 @@ class _Engine:
         self._random = random.Random()  # noqa: S311 - spreads load, keeps no secret
         self._has_registrations = False
         self._pending: set[Registration] = set()
+        self._successor_tries: dict[Registration, int] = {}
+        """The locations that wait for the first answer over a new connection, and how many they have had."""
         timing = HealthTiming(response_timeout_s=spec.response_timeout_s, heartbeat_interval_s=HEARTBEAT_INTERVAL_S)
         self._ca_certificate_file = spec.ca_certificate_file
         self._credentials: dict[ClientTls, Credentials] = {}
@@ -446,11 +454,21 @@ class _Engine:
                 self._loads.note_hand_out(registration)
 
     def _health_reported(self, report: HealthReport[Registration]) -> None:
+        registration, tries = report.key, self._successor_tries.pop(report.key, 0)
+        says_no = report.health is Health.NOT_SERVING and not report.is_unknown
+        if says_no and tries < SUCCESSOR_TRIES and is_last_usable(self.view, registration):
+            # The process may be handing its port over. It keeps this connection until its last request has ended.
+            self._successor_tries[registration] = tries + 1
+            self._loads.stop(registration)
+            self._health.add(registration, self._target(registration))
+            return
         self._apply(
             HealthChanged(
-                registration=report.key, health=report.health, detail=report.detail, is_unknown=report.is_unknown
+                registration=registration, health=report.health, detail=report.detail, is_unknown=report.is_unknown
             )
         )
+        if tries and (entry := self.view.entry(registration)) is not None and entry.health is Health.SERVING:
+            self._perform(StartAskingLoad(registration=registration))
 
     def _apply(self, event: Event) -> None:
         with self._turn:
@@ -482,6 +500,7 @@ class _Engine:
             case Connect(registration=registration):
                 self._health.add(registration, self._target(registration))
             case Disconnect(registration=registration):
+                self._successor_tries.pop(registration, None)
                 self._loads.stop(registration)
                 self._health.remove(registration)
                 if self.xds is not None:

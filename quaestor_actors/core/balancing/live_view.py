@@ -532,6 +532,15 @@ def usable_entries(view: LiveView, *, scope: str, service_name: str) -> list[Liv
     return usable or [each for each in entries if each.busy_candidate is not None]
 
 
+def is_last_usable(view: LiveView, registration: Registration) -> bool:
+    """Return whether clients are sent to this location, and its service has no other one for them."""
+    entry = view.entry(registration)
+    if entry is None or not (entry.is_offered or entry.reports_no_load):
+        return False
+    others = (each for each in view.services[_service_of(registration.location)].entries() if each is not entry)
+    return not any(each.is_offered or each.reports_no_load for each in others)
+
+
 def reachable_alike(entries: Sequence[LiveEntry]) -> Sequence[LiveEntry]:
     """Return the entries without those that are reached otherwise than most: some by TLS, and others by plain text.
 

@@ -126,9 +126,10 @@ class WorkerServer:
     async def stop(self) -> None:
         """Report NOT_SERVING, let running requests finish within the grace period, and end."""
         try:
+            # A balancer that hears NOT_SERVING may connect again, and has to reach the successor then.
+            shared_port.give_to_successor(self.port)
             # First the balancer stops sending clients, then the server refuses new requests.
             self.health.enter_graceful_shutdown()
-            shared_port.give_to_successor(self.port)
             self._drain_interceptor.refuse_new()
             is_finished = await self._drain_interceptor.wait_finished(self._grace_s)
             await asyncio.sleep(FLUSH_S)
