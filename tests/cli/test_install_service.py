@@ -128,6 +128,7 @@ def test__strange_paths__reach_systemd_unchanged(open_directory: Path) -> None:
     plain_program = str(program).replace("$", "\\$")
     assert shown[1] == f'"{plain_program}" cluster --configDir "{escaped}"'
     assert f"WorkingDirectory: {directory}\n" in account
+    assert f"RequiresMountsFor: {directory} (origin-file" in account
 
 
 @pytest.mark.skipif(SYSTEMD is None, reason="systemd is not installed")
@@ -212,7 +213,11 @@ def test__run_as__folders_survive_a_stop(quaestor: Cluster) -> None:
     assert unit["User"] == OTHER_USER
     assert unit["RuntimeDirectory"] == unit["LogsDirectory"] == "mine"
     assert unit["RuntimeDirectoryPreserve"] == "yes"
-    assert unit["Environment"] == "QUAESTOR_RUNTIME_DIR=/run/mine QUAESTOR_LOG_DIR=/var/log/mine"
+    assert unit["Environment"].split() == [
+        "QUAESTOR_RUNTIME_DIR=/run/mine",
+        "QUAESTOR_LOG_DIR=/var/log/mine",
+        f"QUAESTOR_SECRETS_DIR=/var/lib/{unit['StateDirectory']}",
+    ]
 
 
 def test__user_service__goes_to_the_folder_of_the_user_manager(quaestor: Cluster) -> None:

@@ -108,3 +108,31 @@ def test__balancer_alone__detached_with_a_json_log(detached: Cluster) -> None:
     code, told = detach(detached, "load-balancer")
     assert code == 0, told
     assert '"logger": "quaestor"' in log(detached, f"loadbalancer-{detached.balancer_port}")
+
+
+@pytest.mark.long
+def test__detach__says_what_it_waits_for__and_returns_when_a_dependency_is_given_up(detached: Cluster) -> None:
+    agents = """
+      - {agentType: Db, executablePath: /bin/sleep, commandLineArguments: "5", probe: tcp, startupWaitSeconds: 600}
+      - {agentType: Web, executablePath: /bin/sleep, commandLineArguments: "999", probe: none, dependsOn: {Db: serving}}
+    """
+    detached.write(agents, cluster_extra="memberMaxStartupRetries: 1")
+    code, told = detach(detached)
+    assert code == 0, told
+    assert "waiting for Db/1" in told
+    assert "0/2 members serving, 1 failed, 1 waiting for Db" in told
+
+
+@pytest.mark.long
+def test__detach__with_unreadable_files__starts_the_configuration_in_force_and_watches_them(detached: Cluster) -> None:
+    agents = '- {agentType: Web, executablePath: /bin/sleep, commandLineArguments: "1000", probe: none}'
+    detached.write(agents)
+    assert detach(detached)[0] == 0
+    assert detached.run("down", "--members").returncode == 0
+    detached.write("{{{")
+    code, told = detach(detached)
+    assert (code, "running test from its history" in told) == (0, True)
+    assert "not valid YAML" in detached.status()["refused"][0]
+    detached.write(agents.replace("Web", "Shop"))
+    detached.wait_for_member("Shop/1", "serving")
+    assert detached.status()["refused"] == []

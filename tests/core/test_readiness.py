@@ -11,6 +11,7 @@ from quaestor_actors.core.operator import readiness
 from quaestor_actors.core.operator.readiness import (
     STATUS_PERIOD_S,
     TREE_START_S,
+    AgentsChanged,
     AnnounceReady,
     AskRoot,
     BalancerListens,
@@ -244,3 +245,30 @@ def test__many_agents_and_members__get_more_time_to_start_and_to_end() -> None:
 
 def test__circular_dependencies__still_have_a_longest_start() -> None:
     assert readiness.ready_within_s(chain(circle=True)) >= 40.0
+
+
+def waiting_for_db(condition: Condition) -> Launcher:
+    """Return a launcher whose agents Web and Proxy wait, each for the one before."""
+    agents = (
+        AgentSpec(agent_type="Proxy", executable="/bin/proxy", depends_on=(("Web", Condition.SERVING),)),
+        AgentSpec(agent_type="Web", executable="/bin/web", depends_on=(("Db", condition),)),
+        AgentSpec(agent_type="Db", executable="/bin/db"),
+    )
+    launcher = Launcher(ClusterSpec(name="test", agents=agents))
+    launcher.sees(RootAnswered())
+    launcher.sees(AgentsChanged(is_waiting={"Proxy": True, "Web": True, "Db": False}))
+    return launcher
+
+
+@pytest.mark.parametrize("condition", Condition)
+def test__members_whose_dependency_was_given_up__do_not_delay_the_start(condition: Condition) -> None:
+    effects = waiting_for_db(condition).sees(MembersChanged(states={"Db/1": FAILED}))
+    assert effects == [AnnounceReady(status="0/3 members serving, 1 failed, 2 waiting for Db")]
+
+
+def test__members_whose_dependency_was_met__delay_the_start() -> None:
+    done = MembersChanged(states={"Db/1": MemberState.STOPPED}, completed=frozenset({"Db/1"}))
+    assert waiting_for_db(Condition.COMPLETED).sees(done) == []
+    launcher = waiting_for_db(Condition.SERVING)
+    launcher.sees(AgentsChanged(is_waiting={"Web": False}))
+    assert launcher.sees(MembersChanged(states={"Db/1": FAILED})) == []

@@ -69,7 +69,8 @@ class Service:
         assert "written" in site.quaestor("install-service", *target, *options, as_root=not self._per_user)
         # An emulated processor needs more time, and the cluster's files must not stay on the machine.
         variables = " ".join(f"{name}={value}" for name, value in site.variables.items())
-        more = f"Environment={variables}\nTimeoutStartSec={PATIENCE_S}\nRuntimeDirectory=\nLogsDirectory=\n"
+        no_directories = "RuntimeDirectory=\nLogsDirectory=\nStateDirectory=\n"
+        more = f"Environment={variables}\nTimeoutStartSec={PATIENCE_S}\n{no_directories}"
         with self.file.open("a") as file:
             file.write(f"[Service]\n{more}WatchdogSec={PATIENCE_S}\nStandardOutput=append:{site.folder}/output\n")
         self.systemctl("daemon-reload")

@@ -8,6 +8,7 @@ import os
 import select
 import shutil
 import sys
+import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -25,7 +26,7 @@ from quaestor_actors.adapters.records.runtime_directory import LauncherLock
 from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.core.operator import readiness
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.errors import OperationError
+from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.files import mounts
 from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.system.network.running_clusters import command_for
@@ -35,6 +36,9 @@ LONGEST_LOG = 10_000_000
 """In bytes; a longer log is rotated, when a cluster starts and while it runs."""
 MARGIN_S = 30.0
 """Added to the time after which the launcher itself reports the state of the start."""
+QUIET_S = 3.0
+"""After this time the command says what it waits for."""
+POLL_S = 1.0
 
 Ready = Callable[[str], None]
 """Called once with a line: the cluster serves, or its start-up deadline is over."""
@@ -165,11 +169,41 @@ def _read_log(path: Path, begins_at: int | None, descriptor: int) -> str:
     return written.decode(errors="replace")
 
 
+def _await_readable(descriptors: list[int], cluster: str, patience_s: float) -> list[int]:
+    """Return the readable descriptors; none after a time. Meanwhile show what the start of a cluster waits for."""
+    deadline = time.monotonic() + patience_s
+    if ready := select.select(descriptors, [], [], QUIET_S)[0]:
+        return ready
+    # The launcher has been forked by now, so it does not get these modules.
+    from quaestor_actors.cli.asking.hosts import fetch_here_in, hosts_of
+    from quaestor_actors.cli.goals.following import progress_on_stderr
+    from quaestor_actors.cli.goals.goals import Blocker, WantedState, blocker_line
+    from quaestor_actors.cli.goals.waiting import look_at
+
+    progress = progress_on_stderr()
+    try:
+        while not ready and (left_s := deadline - time.monotonic()) > 0:
+            store = ""
+            try:
+                status = fetch_here_in(runtime_directory.base_directory(os.environ) / cluster)
+                blockers = look_at(hosts_of(status).values(), (), WantedState.SERVING, now=time.time()).blockers
+                if (registry := status.tree.registry) is not None and registry.reason:
+                    store = f"; {registry.store} cannot be used yet"
+            except (NotRunningError, OperationError):
+                blockers = (Blocker(name="the cluster", state="starting", reason="it does not answer yet"),)
+            if blockers:
+                progress.show(blocker_line(blockers) + store, left_s=left_s, next_step=blockers[0].next_step)
+            ready = select.select(descriptors, [], [], POLL_S)[0]
+    finally:
+        progress.clear()
+    return ready
+
+
 def _await_start(spec: ClusterSpec, pid: int, *, news: int, log: Path, read_log: Callable[[], str]) -> int:
     ended = system_calls.pidfd_open(pid)
     patience_s = readiness.ready_within_s(spec) + MARGIN_S
     try:
-        ready, _, _ = select.select([news, ended], [], [], patience_s)
+        ready = _await_readable([news, ended], spec.name, patience_s)
     except KeyboardInterrupt:
         click.echo(f"quaestor: {spec.name} keeps running in the background (pid {pid}); its log is {log}", err=True)
         return ExitCode.INTERRUPTED

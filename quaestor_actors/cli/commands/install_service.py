@@ -80,6 +80,7 @@ def unit_text(service: Service) -> str:
 
 
 def _unit(service: Service) -> Lines:
+    directory = re.sub(r'["\\]', r"\\\g<0>", _literal(str(service.directory)))
     lines = [
         f"# Written by `quaestor install-service`. To change a line, run: {_systemctl(service)} edit {service.name}",
         "",
@@ -96,6 +97,8 @@ def _unit(service: Service) -> Lines:
         ]
     return [
         *lines,
+        "# It starts after the disk with the configuration is mounted.",
+        f'RequiresMountsFor="{directory}"',
         "# systemd never gives up starting it: members must not run without a supervisor.",
         "StartLimitIntervalSec=0",
     ]
@@ -119,8 +122,8 @@ def _running(service: Service) -> Lines:
         f"ExecStart={quoted_program(str(service.command))} {arguments}",
         "# SIGHUP reads the configuration again; one with errors is reported and changes nothing.",
         "ExecReload=/bin/kill -HUP $MAINPID",
-        "# Members start here unless their agent has a workingDirectory.",
-        f"WorkingDirectory={directory_value(str(service.directory))}",
+        "# Members start here unless their agent has a workingDirectory. If it is missing, the history is used.",
+        f"WorkingDirectory=-{directory_value(str(service.directory))}",
         *_identity(service),
     ]
 
@@ -136,7 +139,13 @@ def _identity(service: Service) -> Lines:
         "RuntimeDirectoryPreserve=yes",
         f"LogsDirectory={service.folder}",
         "LogsDirectoryMode=0700",
-        f"Environment=QUAESTOR_RUNTIME_DIR=/run/{service.folder} QUAESTOR_LOG_DIR=/var/log/{service.folder}",
+        "# The secrets of the configuration in force survive a reboot here.",
+        f"StateDirectory=quaestor-secrets/{service.folder}",
+        "StateDirectoryMode=0700",
+        (
+            f"Environment=QUAESTOR_RUNTIME_DIR=/run/{service.folder} QUAESTOR_LOG_DIR=/var/log/{service.folder} "
+            f"QUAESTOR_SECRETS_DIR=/var/lib/quaestor-secrets/{service.folder}"
+        ),
     ]
 
 

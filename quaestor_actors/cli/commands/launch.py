@@ -14,6 +14,7 @@ from pathlib import Path
 
 import click
 
+from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.adapters.output.own_output import without_blocking
 from quaestor_actors.cli.asking.configuration import Reader, Reading, read_cluster, read_load_balancer
@@ -22,8 +23,8 @@ from quaestor_actors.cli.options import config_option, host_option
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import QuaestorError
-from quaestor_actors.files import bounded, running_code
-from quaestor_actors.files.folder_names import current_folder, remember_current_folder, stable_name
+from quaestor_actors.files import bounded, paths, running_code
+from quaestor_actors.files.folder_names import current_folder, followed, remember_current_folder, stable_name
 from quaestor_actors.system.guardian.console import (
     LOG_FORMAT_VARIABLE,
     LOGGER,
@@ -100,6 +101,11 @@ def _run(
     # Later readings use the folder by its name, not by where its links lead today: that may become the next release.
     place = stable_name(reading.files[0].parent)
     here = _launched_in(place)
+    if systemd.has_started(os.getpid(), os.environ) and here == Path(os.sep) and not paths.is_folder(place):
+        # The unit's WorkingDirectory is a link that leads nowhere. The release in force may still be there.
+        here, release = place, followed(str(place), reading.configuration.links)
+        with contextlib.suppress(OSError):
+            bounded.write(release, os.chdir, release)
     # Members without a workingDirectory start here.
     remember_current_folder(here)
 

@@ -2,8 +2,9 @@
 
 The cluster has started when the balancer and every member that should serve do serve. A member that never serves must
 not delay the start for ever, or the service manager would kill the launcher. So after the longest start-up deadline the
-cluster counts as started, and the status shows what is missing. Without a tree it never counts as started. Only answers
-of the root feed the watchdog: a launcher does not work if its tree hangs.
+cluster counts as started, and the status shows what is missing. Members whose dependency has ended for good do not
+delay it at all. Without a tree it never counts as started. Only answers of the root feed the watchdog: a launcher does
+not work if its tree hangs.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from types import MappingProxyType
 from typing import assert_never
 
 from quaestor_actors.core.member.state import AT_REST, UP, MemberState
-from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ShutdownAction
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Condition, ShutdownAction
 
 TREE_START_S = 5.0
 """How long the tree itself may take before its members begin to start."""
@@ -37,6 +38,11 @@ class Readiness:
 
     members: Mapping[str, MemberState] = field(default_factory=lambda: MappingProxyType({}))
     """Every configured member."""
+    completed: frozenset[str] = frozenset()
+    """The members that have done their work."""
+    agents: tuple[AgentSpec, ...] = ()
+    waiting: frozenset[str] = frozenset()
+    """The agents that wait for their dependencies."""
     has_jobs: bool = False
     balancer_awaited: bool = False
     """The cluster's own balancer does not listen yet."""
@@ -60,6 +66,15 @@ class MembersChanged:
     """Some members have new states."""
 
     states: Mapping[str, MemberState]
+    completed: frozenset[str] = frozenset()
+    """Those of them that have done their work."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AgentsChanged:
+    """Some agents have begun or ceased to wait for their dependencies."""
+
+    is_waiting: Mapping[str, bool]
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +107,7 @@ class TimePassed:
     """The time `wake_at` may have come. An early event does no harm."""
 
 
-Event = MembersChanged | BalancerListens | TreeLost | RootAnswered | ReloadCompleted | TimePassed
+Event = MembersChanged | AgentsChanged | BalancerListens | TreeLost | RootAnswered | ReloadCompleted | TimePassed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -127,6 +142,7 @@ def create(spec: ClusterSpec, *, now: float, watchdog_interval_s: float | None) 
     """Return the state at the start of the launcher."""
     return Readiness(
         members=_members(spec, {}),
+        agents=spec.agents,
         has_jobs=_has_jobs(spec),
         balancer_awaited=spec.balancer is not None,
         deadline=now + TREE_START_S + ready_within_s(spec),
@@ -143,7 +159,11 @@ def decide(state: Readiness, event: Event, now: float) -> Step:
     match event:
         case MembersChanged():
             known = {name: found for name, found in event.states.items() if name in state.members}
-            state = replace(state, members=MappingProxyType({**state.members, **known}))
+            completed = state.completed.difference(event.states) | event.completed
+            state = replace(state, members=MappingProxyType({**state.members, **known}), completed=completed)
+        case AgentsChanged():
+            begun = {name for name, is_waiting in event.is_waiting.items() if is_waiting}
+            state = replace(state, waiting=state.waiting.difference(event.is_waiting) | begun)
         case BalancerListens():
             state = replace(state, balancer_awaited=False)
         case TreeLost():
@@ -152,7 +172,8 @@ def decide(state: Readiness, event: Event, now: float) -> Step:
             effects = (FeedWatchdog(),) if state.awaits_answer else ()
             state = replace(state, awaits_answer=False, missing="")
         case ReloadCompleted():
-            state = replace(state, members=_members(event.spec, state.members), has_jobs=_has_jobs(event.spec))
+            members = _members(event.spec, state.members)
+            state = replace(state, members=members, agents=event.spec.agents, has_jobs=_has_jobs(event.spec))
             if state.announced:
                 return _announce(state, now)
         case TimePassed():
@@ -188,7 +209,37 @@ def status_of(state: Readiness) -> str:
     parts += [f"{drained} drained"] if drained else []
     parts += [f"{failed} failed"] if failed else []
     parts += [f"{stopped} stopped"] if stopped else []
+    if blocked := _find_blocked(state):
+        parts.append(f"{len(blocked)} waiting for {' and '.join(sorted(set(blocked.values())))}")
     return ", ".join(parts)
+
+
+def _find_blocked(state: Readiness) -> dict[str, str]:
+    """Return the members that cannot start without an operator, each with the agent that has ended for good."""
+    waiting = [agent for agent in state.agents if agent.agent_type in state.waiting]
+    by_type = {agent.agent_type: agent for agent in state.agents} if waiting else {}
+    causes: dict[str, str] = {}
+    count = -1
+    while count < len(causes):
+        count = len(causes)
+        for agent in waiting:
+            for name, condition in agent.depends_on:
+                if name in causes or (name in by_type and _has_missed(state, by_type[name], condition)):
+                    causes.setdefault(agent.agent_type, causes.get(name, name))
+    return {
+        member: cause
+        for name, cause in causes.items()
+        for member in by_type[name].members
+        if state.members.get(member) is MemberState.PENDING
+    }
+
+
+def _has_missed(state: Readiness, agent: AgentSpec, condition: Condition) -> bool:
+    """Return whether a member of an agent has ended for good without meeting a condition."""
+    return any(
+        state.members.get(name) in AT_REST and (condition is Condition.SERVING or name not in state.completed)
+        for name in agent.members
+    )
 
 
 def ready_within_s(spec: ClusterSpec) -> float:
@@ -255,7 +306,8 @@ def _ask(state: Readiness, now: float) -> Step:
 
 def _notify(state: Readiness, now: float) -> Step:
     """Announce the start once, and send the status when it has changed."""
-    settled = all(found in UP | AT_REST for found in state.members.values())
+    blocked = _find_blocked(state)
+    settled = all(found in UP | AT_REST or name in blocked for name, found in state.members.items())
     complete = settled and not state.balancer_awaited
     if not state.announced and not state.missing and (complete or now >= state.deadline):
         return _announce(state, now)

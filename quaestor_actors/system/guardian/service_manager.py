@@ -74,13 +74,16 @@ class ServiceManager:
         self.take(readiness.RootAnswered())
         if any(actor.name == BALANCER and actor.state == ActorState.RUNNING for actor in change.actors):
             self.take(readiness.BalancerListens())
+        if change.agents:
+            self.take(readiness.AgentsChanged(is_waiting={each.agent: bool(each.waits_for) for each in change.agents}))
         if change.members:
             # For the manager, a member whose state is unknown does not serve yet.
             states = {
                 each.member: MemberState.PENDING if each.state == UNKNOWN else MemberState(each.state)
                 for each in change.members
             }
-            self.take(readiness.MembersChanged(states=states))
+            completed = frozenset(each.member for each in change.members if each.completed)
+            self.take(readiness.MembersChanged(states=states, completed=completed))
 
     def reloading(self) -> None:
         """Notify that the launcher reads the configuration again."""
