@@ -27,7 +27,15 @@ from quaestor_actors.adapters.records.takeovers import may_take_over
 from quaestor_actors.adapters.records.term_file import RememberedTerm, TermFile
 from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.hosts.coordination import Coordination, CoordinationRules, Event, KillSlots, present_hosts
-from quaestor_actors.core.hosts.grants import Grant, JobRecord, Leaving, RecordsStored, RunningChanged
+from quaestor_actors.core.hosts.grants import (
+    Grant,
+    JobRecord,
+    Leaving,
+    RecordsStored,
+    RunningChanged,
+    StepAnswer,
+    StepsAnswered,
+)
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store_requests import ClockAdvanced, refresh_pause_s
 
@@ -56,6 +64,8 @@ class CoordinatorActor(ProcessActor):
         self._reported: CoordinationView | None = None
         self._records: dict[Slot, JobRecord] = {}
         """As the root knows them."""
+        self._answers: dict[Slot, StepAnswer] = {}
+        """Likewise."""
         self._is_stopping = False
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
@@ -154,6 +164,10 @@ class CoordinatorActor(ProcessActor):
         if records is not None and records != self._records:
             self._records = records
             self.send(self.parent, RecordsStored(records=records))
+        answers = coordination.answer_steps(self._state, self._rules)
+        if answers is not None and answers != self._answers:
+            self._answers = answers
+            self.send(self.parent, StepsAnswered(answers=answers))
 
     def _kill(self, effect: KillSlots) -> None:
         ended = self._processes.end({slot.agent for slot in effect.slots}, effect.slots.__contains__)
@@ -225,6 +239,10 @@ class CoordinatorActor(ProcessActor):
     def _places(self) -> tuple[PlaceView, ...]:
         entries, cluster = self._state.entries, self._rules.cluster
         placed = {slot: each.value for key, each in entries.items() if (slot := cluster_keys.slot_of(cluster, key))}
+        # A one-off step has no place. It is where it runs.
+        steps = ((slot, entries.get(cluster_keys.claim_key(cluster, slot))) for slot in self._state.steps.slots)
+        placed = {slot: host for slot, host in placed.items() if slot not in self._state.steps.slots}
+        placed |= {slot: claim.value for slot, claim in steps if claim is not None}
         claims = {slot: entries.get(cluster_keys.claim_key(cluster, slot)) for slot in placed}
         return tuple(
             PlaceView(

@@ -216,7 +216,7 @@ def test__member_that_is_placed_elsewhere__is_stopped_and_then_released_when_all
     (change,) = changes(host.runs())
     assert change.operations == (Delete(key=CLAIM.key),)
     assert change.conditions == (
-        HasLease(key=CLAIM.key, lease=LEASE),
+        HasRevision(key=CLAIM.key, mod_revision=CLAIM.mod_revision),
         HasRevision(key=ELSEWHERE.key, mod_revision=ELSEWHERE.mod_revision),
     )
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, assert_never
 
@@ -12,7 +12,17 @@ from support.simulated_etcd import NO_ANSWER, Call, SimEtcdStore
 
 from quaestor_actors.core.hosts import coordination
 from quaestor_actors.core.hosts.coordination import Effect, Event, KillSlots
-from quaestor_actors.core.hosts.grants import Grant, Leaving, RunningChanged, Term
+from quaestor_actors.core.hosts.grants import (
+    Grant,
+    Leaving,
+    RunningChanged,
+    StepAnswer,
+    StepNeeds,
+    StepOutcome,
+    StepRequest,
+    StepResult,
+    Term,
+)
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import LeaseNotFoundError, StoreError, WatchBatch
 from quaestor_actors.core.store_requests import (
@@ -49,6 +59,10 @@ RPC_S, WRITE_S = 2.0, 1.0
 """The deadline of requests."""
 EFFECTS_PER_S = 100
 
+STEP = Slot("Migrate", 1)
+STEP_S = 3.0
+"""How long a run of this one-off step takes. It fails if its digest begins with `bad`."""
+
 MACHINE, TREE, ACTOR = 1, 2, 3
 """The part of a host whose end cancels a scheduled event."""
 
@@ -62,6 +76,9 @@ class Process:
     ready_at: float
     is_stopping: bool = False
     has_ended: bool = False
+    digest: str = ""
+    """Of a run of the one-off step."""
+    outcome: StepOutcome = StepOutcome.FAILED
 
 
 @dataclass(slots=True, eq=False)
@@ -94,6 +111,7 @@ class Machine:
         self.allowed: dict[Slot, int] = {}
         self.processes: dict[Slot, Process] = {}
         self.applied_grant, self.told_at = 0, 0.0
+        self.steps, self.answer = StepNeeds(), StepAnswer(request=0, outcome=StepOutcome.RUNNING, host="")
         self._start_actor(term=None, granted={})
 
     def halt(self) -> None:
@@ -188,6 +206,8 @@ class Machine:
         if dies_after is not None:
             self.lose_actor(keeps_file=True)
             return
+        if answers := coordination.answer_steps(self.state, rules):
+            self._tell(partial(self._take_answer, answers[STEP]), dies_with=TREE)
         if executing and not coordination.is_entitled(self.state, now, rules):
             self._end_all_soon(executing)
         self.wake_number += 1
@@ -354,13 +374,15 @@ class Machine:
         self.after(self.told_at - self.world.now, do, dies_with=dies_with)
 
     def _report(self) -> None:
-        event = RunningChanged(running=frozenset(self.processes), grant=self.applied_grant)
+        event = RunningChanged(running=frozenset(self.processes), grant=self.applied_grant, steps=self.steps)
         self._tell(partial(self.on, event), dies_with=ACTOR)
 
     def _apply_grant(self, grant: Grant) -> None:
         self.applied_grant, self.allowed = grant.number, dict(grant.slots)
+        if STEP in self.steps.slots and (token := self.allowed.pop(STEP, None)) is not None:
+            self._run_step(token, grant.digests.get(token))
         for slot, process in self.processes.items():
-            if self.allowed.get(slot) != process.token and not process.is_stopping:
+            if self.allowed.get(slot) != process.token and not process.is_stopping and not process.digest:
                 process.is_stopping = True
                 delay_s = self.world.random.uniform(0, STOP_S)
                 self.after(delay_s, partial(self._end, process), dies_with=MACHINE)
@@ -381,5 +403,47 @@ class Machine:
     def _seen(self, process: Process) -> None:
         if self.processes.get(process.slot) is process:
             del self.processes[process.slot]
+            if process.digest:
+                self._note_result(process)
             self._start_allowed()
             self._report()
+
+    # The one-off step
+
+    def need(self, digest: str, *, previous: str = "", is_forced: bool = False) -> None:
+        """Wait for a run of the step; `answer` gets the result."""
+        request = StepRequest(number=self.answer.request + 1, digest=digest, previous=previous, is_forced=is_forced)
+        self.answer = StepAnswer(request=request.number, outcome=StepOutcome.RUNNING, host="")
+        self.steps = replace(self.steps, slots=frozenset({STEP}), requests={STEP: request})
+        self._report()
+
+    def _take_answer(self, answer: StepAnswer) -> None:
+        if self.steps.requests and answer.request == self.answer.request:
+            self.answer = answer
+            if answer.outcome is not StepOutcome.RUNNING:
+                self.steps = replace(self.steps, requests={})
+                self._report()
+
+    def _run_step(self, token: int, digest: str | None) -> None:
+        request, result = self.steps.requests.get(STEP), self.steps.results.get(STEP)
+        if STEP in self.processes or (result is not None and result.token == token):
+            return
+        if request is None or request.digest != digest:
+            self.steps = replace(self.steps, results={STEP: StepResult(token=token, outcome=StepOutcome.STOPPED)})
+            return
+        process = self.processes[STEP] = Process(STEP, token, ready_at=self.world.now, digest=digest)
+        self.steps = replace(self.steps, requests={})
+        self.world.step_runs.append((self.name, digest))
+        self.world.started(self, process)
+        self.after(STEP_S, partial(self._finish_step, process), dies_with=MACHINE)
+
+    def _finish_step(self, process: Process) -> None:
+        if not process.has_ended and not process.digest.startswith("bad"):
+            process.outcome = StepOutcome.SUCCEEDED
+        self._end(process)
+
+    def _note_result(self, process: Process) -> None:
+        error = "" if process.outcome is StepOutcome.SUCCEEDED else f"{process.digest} has failed"
+        result = StepResult(token=process.token, outcome=process.outcome, error=error)
+        self.steps = replace(self.steps, results={STEP: result})
+        self.answer = replace(self.answer, outcome=process.outcome, host=self.name, error=error)

@@ -13,7 +13,7 @@ from math import inf
 from random import Random
 from typing import Any
 
-from support.coordination_host import RPC_S, START_S, STOP_S, Machine, Process
+from support.coordination_host import RPC_S, START_S, STEP, STOP_S, Machine, Process
 from support.simulated_etcd import Call, kept, read
 from support.simulated_store import SimStore
 
@@ -116,6 +116,8 @@ class World:
         self.moves = 0
         """The number of moves of members between hosts."""
         self.runs: dict[Slot, tuple[str, int]] = {}
+        self.step_runs: list[tuple[str, str]] = []
+        """The host and the digest of each run of the one-off step."""
         names = tuple(f"a{number}" for number in range(1, len(rates) + 1))
         rules = CoordinationRules(cluster=CLUSTER, host="", hosts=names, floating=floating, ttl_s=ttl_s)
         self.rules_ttl_s = ttl_s
@@ -339,7 +341,7 @@ class World:
             if (claimed := cluster_keys.claimed_by(CLUSTER, each.key)) and not isinstance(each, Put):
                 assert claimed not in here, "a claim is released of what executes"
             slot = cluster_keys.slot_of(CLUSTER, each.key)
-            if slot is None:
+            if slot is None or (slot == STEP and STEP in machine.steps.slots and isinstance(each, Put)):
                 continue
             coordinator = before.get(cluster_keys.coordinator_key(CLUSTER))
             assert coordinator is not None, "a place is written without a coordinator"

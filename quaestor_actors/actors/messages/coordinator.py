@@ -1,7 +1,7 @@
 """Messages between the root and the coordinator.
 
 They also exchange events and effects of `core.hosts.coordination`: the root sends `RunningChanged` and `Leaving`, and
-the coordinator sends `Grant` and `RecordsStored`.
+the coordinator sends `Grant`, `RecordsStored` and `StepsAnswered`.
 """
 
 from __future__ import annotations

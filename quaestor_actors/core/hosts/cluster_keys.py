@@ -5,6 +5,7 @@
     quaestor/clusters/{cluster}/slots/{agent}/{number}   the host on which a floating member is to run
     quaestor/clusters/{cluster}/claims/{agent}/{number}  the host that runs the member; under its lease
     quaestor/clusters/{cluster}/jobs/{agent}/{number}    the record of a floating job
+    quaestor/clusters/{cluster}/steps/{agent}/{number}   the record of a floating one-off step
 
 All other values are the name of a host. Names are escaped as in the keys of locations. Keys that are spelled
 differently are ignored.
@@ -13,9 +14,11 @@ differently are ignored.
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 
 from quaestor_actors.core.registry.location_key import escaped, plain
 from quaestor_actors.core.spec import Slot
+from quaestor_actors.core.store import Condition, HasRevision, KeyValue
 
 _NUMBER = re.compile("[1-9][0-9]{0,8}")
 
@@ -48,6 +51,17 @@ def claim_key(cluster: str, slot: Slot) -> str:
 def record_key(cluster: str, slot: Slot) -> str:
     """Return the key of a floating job's record."""
     return f"{prefix_of(cluster)}jobs/{_path(slot)}"
+
+
+def step_key(cluster: str, slot: Slot) -> str:
+    """Return the key of a floating one-off step's record."""
+    return f"{prefix_of(cluster)}steps/{_path(slot)}"
+
+
+def require_unchanged(entries: Mapping[str, KeyValue], key: str) -> Condition:
+    """Return the condition that a key is still as in `entries`, or still missing."""
+    found = entries.get(key)
+    return HasRevision(key=key, mod_revision=0 if found is None else found.mod_revision)
 
 
 def host_of(cluster: str, key: str) -> str | None:

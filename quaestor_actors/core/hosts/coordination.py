@@ -9,7 +9,7 @@ Each host holds one lease. Under it are three kinds of keys:
 The coordinator writes on which host each member is to run, always on the condition that it still coordinates. A host
 runs a member only while its claim is in the store under its own lease. So a member that moves is stopped on the old
 host, then released, then claimed and started on the new one. When a host is lost its lease ends, and all its keys
-vanish at once.
+vanish at once. One-off steps have claims too, but no places: see `core.hosts.step_claims`.
 
 A host that cannot keep its lease alive kills its floating members before the lease can end for others. It counts by
 its own clock, from before its last request to the store, less `CoordinationRules.margin_s`.
@@ -24,8 +24,9 @@ from dataclasses import dataclass, field, replace
 from typing import assert_never
 
 from quaestor_actors.core.hosts import cluster_keys
-from quaestor_actors.core.hosts.grants import Grant, JobRecord, Leaving, RunningChanged, Term
+from quaestor_actors.core.hosts.grants import Grant, JobRecord, Leaving, RunningChanged, StepAnswer, StepNeeds, Term
 from quaestor_actors.core.hosts.placement import place
+from quaestor_actors.core.hosts.step_claims import Change, Seen, StepKeys
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import (
     MAX_OPERATIONS,
@@ -132,6 +133,8 @@ class Coordination:
     """The number of the grant that `running` results from."""
     records: Mapping[Slot, JobRecord] = field(default_factory=dict)
     """The records that the store should have of this host's floating jobs."""
+    steps: StepNeeds = field(default_factory=StepNeeds)
+    seen: Seen = field(default_factory=dict)
     trouble: str | None = None
     """Why the store cannot be used at present."""
     is_leaving: bool = False
@@ -192,6 +195,8 @@ def create(*, now: float, term: Term | None = None, granted: dict[Slot, int] | N
 def decide(state: Coordination, event: Event, now: float, rules: CoordinationRules) -> Step:
     """Return the next state, and the effects to perform."""
     state = _handle(state, event, now, rules)
+    if state.is_current and (state.steps.requests or state.seen):
+        state = replace(state, seen=_view_steps(state, rules).note_requests(state.steps, state.seen))
     state, effects = _entitle(state, now, rules)
     state, lease_effects = _next_lease_request(state, now, rules)
     state, follow_effects = _next_following_request(state, now)
@@ -251,6 +256,18 @@ def stored_records(state: Coordination, rules: CoordinationRules) -> dict[Slot, 
     return {slot: JobRecord(token=token, text=entry.value if entry else "") for slot, (token, entry) in found.items()}
 
 
+def answer_steps(state: Coordination, rules: CoordinationRules) -> dict[Slot, StepAnswer] | None:
+    """Return what the store says about the steps that this host needs; None: it is not known at present."""
+    if not state.is_current:
+        return None
+    keys = _view_steps(state, rules)
+    return {slot: keys.answer(slot, request, state.seen) for slot, request in state.steps.requests.items()}
+
+
+def _view_steps(state: Coordination, rules: CoordinationRules) -> StepKeys:
+    return StepKeys(entries=state.entries, cluster=rules.cluster, host=rules.host)
+
+
 def present_hosts(state: Coordination, rules: CoordinationRules) -> frozenset[str]:
     """Return the hosts that are present."""
     found = (cluster_keys.host_of(rules.cluster, key) for key in state.entries)
@@ -266,7 +283,17 @@ def _coordinates(state: Coordination, rules: CoordinationRules) -> bool:
 def _is_placed_here(state: Coordination, slot: Slot, rules: CoordinationRules) -> bool:
     """Return whether the coordinator has placed a member on this host."""
     found = state.entries.get(cluster_keys.slot_key(rules.cluster, slot))
-    return found is not None and found.value == rules.host
+    return found is not None and found.value == rules.host and slot not in state.steps.slots
+
+
+def _is_wanted(state: Coordination, slot: Slot, token: int, rules: CoordinationRules) -> bool:
+    """Return whether a member that this host has claimed should run: it is placed here, or its run is not over."""
+    if state.is_leaving:
+        return False
+    if _view_steps(state, rules).find_digest(slot, token) is None:
+        return _is_placed_here(state, slot, rules)
+    result = state.steps.results.get(slot)
+    return result is None or result.token != token
 
 
 # Handling of events
@@ -287,7 +314,9 @@ def _handle(state: Coordination, event: Event, now: float, rules: CoordinationRu
         case StoreChanged() | ChangeFailed():
             return _handle_change(state, event, now) if event.number == state.changing else state
         case RunningChanged():
-            return replace(state, running=event.running, applied_grant=event.grant, records=event.records)
+            return replace(
+                state, running=event.running, applied_grant=event.grant, records=event.records, steps=event.steps
+            )
         case Leaving():
             return replace(state, is_leaving=True)
         case _:
@@ -398,17 +427,25 @@ def _entitle(state: Coordination, now: float, rules: CoordinationRules) -> Step:
         unknown = running - claims.keys() - state.granted.keys()
         return _grant(state, {} if state.is_leaving else dict(state.granted), unknown, "the host knows no claim on it")
     lost = (running | frozenset(state.granted)) - claims.keys()
-    may_run = {} if state.is_leaving else {slot: claims[slot] for slot in claims if _is_placed_here(state, slot, rules)}
-    return _grant(state, may_run, lost, "the host's claim is lost")
+    may_run = {slot: token for slot, token in claims.items() if _is_wanted(state, slot, token, rules)}
+    keys = _view_steps(state, rules)
+    digests = {token: digest for slot, token in may_run.items() if (digest := keys.find_digest(slot, token))}
+    return _grant(state, may_run, lost, "the host's claim is lost", digests)
 
 
-def _grant(state: Coordination, slots: dict[Slot, int], over: frozenset[Slot], reason: str) -> Step:
+def _grant(
+    state: Coordination,
+    slots: dict[Slot, int],
+    over: frozenset[Slot],
+    reason: str,
+    digests: Mapping[int, str] | None = None,
+) -> Step:
     kills: list[Effect] = [KillSlots(slots=over, reason=f"{reason}, so another host may run it")] if over else []
     if slots == state.granted and state.has_granted:
         return state, kills
     number = state.grant + 1
     # The grant goes first, so that no agent restarts a member that is killed.
-    grant = Grant(number=number, slots=slots)
+    grant = Grant(number=number, slots=slots, digests=digests or {})
     return replace(state, granted=slots, grant=number, has_granted=True), [grant, *kills]
 
 
@@ -452,9 +489,6 @@ def _next_following_request(state: Coordination, now: float) -> Step:
 # Requests: one change at a time
 
 
-Change = tuple[list[Operation], list[Condition]]
-
-
 def _next_change(state: Coordination, now: float, rules: CoordinationRules) -> tuple[Coordination, list[ChangeStore]]:
     """Return the state, and the next change of the store, if one is due and possible.
 
@@ -468,7 +502,8 @@ def _next_change(state: Coordination, now: float, rules: CoordinationRules) -> t
     change = (
         _announce_host(state, state.term, rules)
         or _write_records(state, rules)
-        or _release(state, state.term, rules)
+        or _view_steps(state, rules).write_result(state.steps)
+        or _release(state, rules)
         or _coordinate(state, state.term, rules)
         or _claim(state, state.term, rules)
     )
@@ -535,9 +570,9 @@ def _place(state: Coordination, term: Term, rules: CoordinationRules) -> Change 
 def _claim(state: Coordination, term: Term, rules: CoordinationRules) -> Change | None:
     if state.is_leaving:
         return None
-    for key, entry in sorted(state.entries.items()):
+    for key in sorted(state.entries):
         slot = cluster_keys.slot_of(rules.cluster, key)
-        if slot is None or entry.value != rules.host:
+        if slot is None or not _is_placed_here(state, slot, rules):
             continue
         claim = cluster_keys.claim_key(rules.cluster, slot)
         if claim not in state.entries:
@@ -546,7 +581,7 @@ def _claim(state: Coordination, term: Term, rules: CoordinationRules) -> Change 
                 _unchanged(state, key),
                 _unchanged(state, claim),
             ]
-    return None
+    return _view_steps(state, rules).claim(state.steps, state.seen, term.lease)
 
 
 def _write_records(state: Coordination, rules: CoordinationRules) -> Change | None:
@@ -566,12 +601,13 @@ def _write_records(state: Coordination, rules: CoordinationRules) -> Change | No
     return (operations, conditions) if operations else None
 
 
-def _release(state: Coordination, term: Term, rules: CoordinationRules) -> Change | None:
+def _release(state: Coordination, rules: CoordinationRules) -> Change | None:
     """Release the claims on members that are placed elsewhere and have stopped here."""
     if state.running is None or state.applied_grant < state.grant:
         return None
-    stopped = _own_claims(state, rules).keys() - state.granted.keys() - state.running
-    over = sorted(slot for slot in stopped if state.is_leaving or not _is_placed_here(state, slot, rules))
+    claims = _own_claims(state, rules)
+    stopped = claims.keys() - state.granted.keys() - state.running
+    over = sorted(slot for slot in stopped if not _is_wanted(state, slot, claims[slot], rules))
     if not over:
         return None
     # Each has two conditions.
@@ -579,9 +615,9 @@ def _release(state: Coordination, term: Term, rules: CoordinationRules) -> Chang
     released = [cluster_keys.claim_key(rules.cluster, slot) for slot in over]
     # If the coordinator has moved a member back here, it starts again under the claim that is still there.
     places = [_unchanged(state, cluster_keys.slot_key(rules.cluster, slot)) for slot in over]
-    return [Delete(key=key) for key in released], [*(HasLease(key=key, lease=term.lease) for key in released), *places]
+    # This change may take effect late, when the host has claimed a step anew under the same lease.
+    return [Delete(key=key) for key in released], [*(_unchanged(state, key) for key in released), *places]
 
 
 def _unchanged(state: Coordination, key: str) -> Condition:
-    found = state.entries.get(key)
-    return HasRevision(key=key, mod_revision=0 if found is None else found.mod_revision)
+    return cluster_keys.require_unchanged(state.entries, key)

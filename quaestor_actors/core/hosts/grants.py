@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from enum import StrEnum
 
 from quaestor_actors.core.spec import Slot
 
@@ -31,6 +32,8 @@ class Grant:
     number: int
     slots: Mapping[Slot, int]
     """Each member with its fencing token."""
+    digests: Mapping[int, str] = field(default_factory=dict)
+    """By their tokens, the digests for which one-off steps were claimed; empty while the store's content is unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,6 +52,70 @@ class RecordsStored:
     records: Mapping[Slot, JobRecord]
 
 
+class StepOutcome(StrEnum):
+    """How a run of a floating one-off step has turned out."""
+
+    RUNNING = "running"
+    SUCCEEDED = "succeeded"
+    FAILED = "failed"
+    STOPPED = "stopped"
+    """Its host no longer needed it, so it says nothing about the step."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StepRequest:
+    """This host needs a successful run of a floating one-off step, on whichever host."""
+
+    number: int
+    """The incarnation of the member that waits."""
+    digest: str
+    """See `AgentSpec.step_digest`."""
+    previous: str = ""
+    """The digest before this change; only a later success counts. Empty: any success counts."""
+    is_forced: bool = False
+    """An operator wants another run, so no earlier success counts."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StepResult:
+    """How the run of a step under this fencing token has ended on this host."""
+
+    token: int
+    outcome: StepOutcome
+    error: str = ""
+    """Why it has failed, with its output."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StepNeeds:
+    """The floating one-off steps of this host."""
+
+    slots: frozenset[Slot] = frozenset()
+    """All that are configured. They never run here because of a placement."""
+    requests: Mapping[Slot, StepRequest] = field(default_factory=dict)
+    results: Mapping[Slot, StepResult] = field(default_factory=dict)
+    """The last of each step, which the store should have."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StepAnswer:
+    """What the store says about the request with this number."""
+
+    request: int
+    outcome: StepOutcome
+    """`running`: there is no result yet."""
+    host: str
+    """The host of the run; empty: there is none."""
+    error: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StepsAnswered:
+    """The answers to all requests of this host."""
+
+    answers: Mapping[Slot, StepAnswer]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunningChanged:
     """The floating members with a process on this host have changed."""
@@ -58,6 +125,7 @@ class RunningChanged:
     """The number of the last grant that all agents of this host have applied."""
     records: Mapping[Slot, JobRecord] = field(default_factory=dict)
     """The records that the store should have of this host's floating jobs."""
+    steps: StepNeeds = field(default_factory=StepNeeds)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,111 @@
+"""Decides which host runs a floating one-off step: the first one that needs it, and finds no result in the store.
+
+The coordinator does not place such a step, as its own configuration may be an older one. A host takes the claim and
+puts its run into the record in one transaction. So the record's revision is the run's fencing token until the result
+is written. A host that is lost loses its claim with its lease, and the next one that needs the step runs it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from quaestor_actors.core.hosts import cluster_keys, step_record
+from quaestor_actors.core.hosts.grants import StepAnswer, StepNeeds, StepOutcome, StepRequest
+from quaestor_actors.core.hosts.step_record import Runs
+from quaestor_actors.core.spec import Slot
+from quaestor_actors.core.store import Condition, KeyValue, Operation, Put
+
+Change = tuple[list[Operation], list[Condition]]
+Seen = Mapping[Slot, tuple[int, int]]
+"""For each step, the number of a request, and the last run that had ended when that request came."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StepKeys:
+    """The keys of a cluster's steps, as one host knows them."""
+
+    entries: Mapping[str, KeyValue]
+    cluster: str
+    host: str
+
+    def note_requests(self, needs: StepNeeds, seen: Seen) -> Seen:
+        """Return for each request which runs had ended before it."""
+        noted = {}
+        for slot, request in needs.requests.items():
+            is_new = slot not in seen or seen[slot][0] != request.number
+            if is_new and (runs := self._find_runs(slot)) is not None:
+                noted[slot] = request.number, step_record.find_last_ended(runs)
+            elif not is_new:
+                noted[slot] = seen[slot]
+        return noted
+
+    def answer(self, slot: Slot, request: StepRequest, seen: Seen) -> StepAnswer:
+        """Return the result for a request, or the host for which it waits."""
+        try:
+            runs = self._read_runs(slot)
+        except ValueError as error:
+            key = cluster_keys.step_key(self.cluster, slot)
+            text = f"the key {key} in etcd cannot be read: {error}; delete it to run the step again"
+            return StepAnswer(request=request.number, outcome=StepOutcome.FAILED, host="", error=text)
+        claim = self.entries.get(cluster_keys.claim_key(self.cluster, slot))
+        waiting = StepAnswer(request=request.number, outcome=StepOutcome.RUNNING, host=claim.value if claim else "")
+        return step_record.answer(runs, request, seen=seen[slot][1], host=self.host) or waiting
+
+    def find_digest(self, slot: Slot, token: int) -> str | None:
+        """Return the digest of the run that has begun under a claim, and has no result in the store; else None."""
+        record = self.entries.get(cluster_keys.step_key(self.cluster, slot))
+        if record is None or record.mod_revision != token:
+            return None
+        run = step_record.find_running(self._find_runs(slot) or ())
+        return run.digest if run is not None and run.host == self.host else None
+
+    def write_result(self, needs: StepNeeds) -> Change | None:
+        """Write the result of a run on this host, unless another run has begun.
+
+        A success counts even without the claim. A failure does not: the host kills a run whose claim it loses.
+        """
+        for slot, result in sorted(needs.results.items()):
+            claim = self.entries.get(cluster_keys.claim_key(self.cluster, slot))
+            counts = result.outcome is StepOutcome.SUCCEEDED or (claim and claim.create_revision == result.token)
+            if counts and self.find_digest(slot, result.token) is not None:
+                key, runs = cluster_keys.step_key(self.cluster, slot), self._read_runs(slot)
+                text = step_record.format_runs(step_record.end_run(runs, result))
+                return [Put(key=key, value=text)], self._require_unchanged(key)
+        return None
+
+    def claim(self, needs: StepNeeds, seen: Seen, lease: int) -> Change | None:
+        """Begin a run that this host needs, if no other one goes on."""
+        for slot, request in sorted(needs.requests.items()):
+            if self.answer(slot, request, seen).outcome is not StepOutcome.RUNNING:
+                continue
+            claim, record = cluster_keys.claim_key(self.cluster, slot), cluster_keys.step_key(self.cluster, slot)
+            if claim not in self.entries:
+                text = step_record.format_runs(step_record.begin_run(self._read_runs(slot), request.digest, self.host))
+                puts: list[Operation] = [Put(key=claim, value=self.host, lease=lease), Put(key=record, value=text)]
+                return puts, self._require_unchanged(claim, record)
+            if (change := self._move_here(slot)) is not None:
+                return change
+        return None
+
+    def _move_here(self, slot: Slot) -> Change | None:
+        """Take the place from a host on which the step is still an ordinary floating agent: it would keep its claim."""
+        place, claim = cluster_keys.slot_key(self.cluster, slot), cluster_keys.claim_key(self.cluster, slot)
+        holder = self.entries[claim].value
+        if place not in self.entries or self.entries[place].value != holder or holder == self.host:
+            return None
+        return [Put(key=place, value=self.host)], self._require_unchanged(place, claim)
+
+    def _read_runs(self, slot: Slot) -> Runs:
+        record = self.entries.get(cluster_keys.step_key(self.cluster, slot))
+        return () if record is None else step_record.parse_runs(record.value)
+
+    def _find_runs(self, slot: Slot) -> Runs | None:
+        """Return a record; None: it cannot be read, and `answer` says so."""
+        try:
+            return self._read_runs(slot)
+        except ValueError:
+            return None
+
+    def _require_unchanged(self, *keys: str) -> list[Condition]:
+        return [cluster_keys.require_unchanged(self.entries, key) for key in keys]

@@ -1,0 +1,115 @@
+"""The record of a floating one-off step in the store: which runs have succeeded, which have failed, and which goes on.
+
+Hosts have no common numbers for their configurations, and may get one days apart. So a run is known by the digest of
+what it was started with, and the record keeps the last successes.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass, replace
+from typing import Final
+
+from quaestor_actors.core.hosts.grants import StepAnswer, StepOutcome, StepRequest, StepResult
+
+VERSION: Final = 1
+KEPT_SUCCESSES: Final = 100
+"""As many as a history has configurations."""
+KEPT_OTHERS: Final = 5
+LONGEST_ERROR: Final = 500
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StepRun:
+    """One run of a step."""
+
+    number: int
+    """Counts the runs on all hosts."""
+    digest: str
+    host: str
+    outcome: StepOutcome = StepOutcome.RUNNING
+    """A run that was lost with its host stays `running` until the next one begins."""
+    error: str = ""
+
+
+Runs = tuple[StepRun, ...]
+"""The oldest first. Only the last one can be running."""
+
+
+def begin_run(runs: Runs, digest: str, host: str) -> Runs:
+    """Return the runs with a new one, and without those that nobody needs any more."""
+    latest = {run.digest: run for run in runs if run.outcome is StepOutcome.SUCCEEDED}
+    successes = sorted(latest.values(), key=_get_number)[-KEPT_SUCCESSES:]
+    failures = [run for run in runs if run.outcome is StepOutcome.FAILED][-KEPT_OTHERS:]
+    new = StepRun(number=runs[-1].number + 1 if runs else 1, digest=digest, host=host)
+    return (*sorted((*successes, *failures), key=_get_number), new)
+
+
+def end_run(runs: Runs, result: StepResult) -> Runs:
+    """Return the runs with the result of the last one."""
+    return (*runs[:-1], replace(runs[-1], outcome=result.outcome, error=result.error[:LONGEST_ERROR]))
+
+
+def find_running(runs: Runs) -> StepRun | None:
+    """Return the run that has begun, and has no result."""
+    return runs[-1] if runs and runs[-1].outcome is StepOutcome.RUNNING else None
+
+
+def find_last_ended(runs: Runs) -> int:
+    """Return the number of the last run with a result; 0: there is none."""
+    return max((run.number for run in runs if run.outcome is not StepOutcome.RUNNING), default=0)
+
+
+def answer(runs: Runs, request: StepRequest, *, seen: int, host: str) -> StepAnswer | None:
+    """Return the result that a host takes from the record; None: the step has yet to run for its request.
+
+    Args:
+        runs: the record.
+        request: what the host needs.
+        seen: the last run that had ended when the host began to wait. Earlier failures were those of other changes.
+        host: the host that asks. It knows its own failures.
+    """
+    successes = {run.digest: run for run in runs if run.outcome is StepOutcome.SUCCEEDED}
+    # A step that is changed back must run again: the run between may have undone its work.
+    previous = successes.get(request.previous) if request.previous != request.digest else None
+    since = seen if request.is_forced else 0 if previous is None else previous.number
+    found = successes.get(request.digest)
+    if found is None or found.number <= since:
+        failures = (run for run in runs if run.outcome is StepOutcome.FAILED and run.number > seen)
+        found = next((run for run in failures if run.digest == request.digest and run.host != host), None)
+    if found is None:
+        return None
+    return StepAnswer(request=request.number, outcome=found.outcome, host=found.host, error=found.error)
+
+
+def format_runs(runs: Runs) -> str:
+    """Return a record as JSON."""
+    return json.dumps({"version": VERSION, "runs": [asdict(run) for run in runs]}, separators=(",", ":"))
+
+
+def parse_runs(text: str) -> Runs:
+    """Return the record in a text of `format_runs`. Fields of later versions are ignored.
+
+    Raises:
+        ValueError: the text is damaged, or of another version.
+    """
+    try:
+        document = json.loads(text)
+        if document["version"] != VERSION:
+            raise ValueError(f"it has version {document['version']}")
+        return tuple(
+            StepRun(
+                number=int(run["number"]),
+                digest=str(run["digest"]),
+                host=str(run["host"]),
+                outcome=StepOutcome(run["outcome"]),
+                error=str(run["error"]),
+            )
+            for run in document["runs"]
+        )
+    except (KeyError, OverflowError, TypeError) as error:
+        raise ValueError(f"it is no record of a step ({error!r})") from error
+
+
+def _get_number(run: StepRun) -> int:
+    return run.number
