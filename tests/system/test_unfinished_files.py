@@ -18,7 +18,7 @@ from support.waiting import wait_until
 from quaestor_actors.adapters.machine.file_writers import FileWriters
 from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
 from quaestor_actors.cli import starting
-from quaestor_actors.cli.asking.configuration import Reader, read_cluster
+from quaestor_actors.cli.asking.configuration import Reader, as_launched, read_cluster
 from quaestor_actors.cli.starting import Launch, Start
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.core.configuration import Configuration
@@ -170,6 +170,12 @@ def test__request__waits_for_the_writer__and_is_still_a_request(site: Site) -> N
     with (site.directory / INCLUDED).open("w"):
         assert site.ask() is None
     assert "Web" not in list_agents(site.poll())
+
+
+def test__commands__warn_of_an_open_file(site: Site) -> None:
+    with (site.directory / INCLUDED).open("w"):
+        remarks = Reader(partial(as_launched, read_cluster), site.directory).result().remarks
+    assert remarks[-1].startswith(f"{site.directory / INCLUDED}: is being written")
 
 
 def test__file_that_changes_while_it_is_read__is_read_again(site: Site) -> None:

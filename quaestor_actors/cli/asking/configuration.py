@@ -190,10 +190,19 @@ def as_launched(
         # The launcher may have ended meanwhile, or belong to another user.
         with contextlib.suppress(OSError):
             take_environment_of(launched.launcher)
-            return _with_limit_warnings(read(launched.folder), launched.launcher)
+            return _with_limit_warnings(_with_open_files(read(launched.folder)), launched.launcher)
     if isinstance(here, ConfigError):
         raise here
-    return _with_limit_warnings(here, None if launched is None else launched.launcher)
+    return _with_limit_warnings(_with_open_files(here), None if launched is None else launched.launcher)
+
+
+def _with_open_files(reading: Reading) -> Reading:
+    """Add a warning for each file that is being written, because no launcher uses it as it is."""
+    from quaestor_actors.adapters.machine.file_writers import FileWriters
+    from quaestor_actors.core.operator.unfinished_files import describe_open
+
+    open_files = filter(FileWriters().is_open, reading.configuration.contents)
+    return replace(reading, remarks=(*reading.remarks, *map(describe_open, open_files)))
 
 
 def _with_limit_warnings(reading: Reading, launcher: int | None) -> Reading:
