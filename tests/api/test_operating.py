@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import signal
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -15,9 +17,9 @@ from jsonschema import validate
 from support.api_cluster import Answer, ApiClient, running_api
 from support.cluster import ROOT, Cluster
 
-from quaestor_actors.cli.acting.outcome import Change, Outcome
 from quaestor_actors.cli.api import operating
 from quaestor_actors.cli.goals.goals import GoalProgress
+from quaestor_actors.cli.goals.outcome import Change, Outcome
 from quaestor_actors.errors import NotRunningError
 
 SCHEMA = json.loads((ROOT / "docs/schemas/change.json").read_text())
@@ -102,10 +104,12 @@ def test__without_wait__the_answer_comes_before_the_end(api: ApiClient) -> None:
     assert "error" not in document
 
 
-def test__time_is_over__the_answer_says_what_it_waits_for(api: ApiClient) -> None:
+def test__time_is_over__the_answer_says_what_it_waits_for(cluster: Cluster, api: ApiClient) -> None:
     document = changed(api.post("/v1/stop", select="Stubborn", wait=0.05), 417)
     assert document["progress"] == "open"
     assert document["error"].startswith("after 0.05 s stop Stubborn is not done, and continues:\n  Stubborn/1: ")
+    os.killpg(cluster.member("Stubborn/1")["pid"], signal.SIGKILL)
+    cluster.wait_for_member("Stubborn/1", "stopped")
 
 
 def test__member_that_cannot_start__is_a_failure_with_the_reason(cluster: Cluster, api: ApiClient) -> None:
@@ -113,6 +117,10 @@ def test__member_that_cannot_start__is_a_failure_with_the_reason(cluster: Cluste
     document = changed(api.post("/v1/restart", select="Fragile", wait=30), 424)
     assert document["progress"] == "failed"
     assert document["error"].startswith("restart Fragile has failed:\n  Fragile/1: ")
+    document = changed(api.post("/v1/apply", wait=30), 424)
+    assert (document["actions"], reasons(document)["Fragile/1"][0]) == ([], "failed")
+    (cluster.directory / "whole").touch()
+    changed(api.post("/v1/start", select="Fragile", wait=30))
 
 
 @pytest.mark.parametrize(
@@ -213,6 +221,30 @@ def test__deployments__have_their_verdict_in_the_answer(
     assert "configuration 2: apply by deploy-bot" in told
     assert "promoted by deploy-bot" in told
     assert "aborted by deploy-bot" in told
+
+
+@pytest.mark.long
+def test__digest__confirms_only_its_plan(cluster: Cluster, api: ApiClient, edited: Callable[[str, str], Path]) -> None:
+    changed(api.post("/v1/apply", wait=60))
+    before = sleeping(cluster)
+    edited('"1000"', '"5000"')
+    digest = api.get("/v1/plan").document["digest"]
+    edited('"1000"', '"6000"')
+    for values in ({}, {"canary": 1}):
+        answer = api.post("/v1/apply", digest=digest, wait=60, **values)
+        assert (answer.status, answer.document["is_outdated"], sleeping(cluster)) == (409, True, before)
+        assert answer.document["error"].startswith("the plan has changed: ")
+    assert api.post("/v1/apply", digest="").status == 400
+    edited('"1000"', '"5000"')
+    (canary,) = changed(api.post("/v1/apply", digest=digest, canary=1, wait=60))["configurations"]
+    assert "is a canary" in changed(api.post("/v1/apply", wait=60), 424)["error"]
+    for path in ("/v1/promote", "/v1/abort"):
+        assert api.post(path, number=canary["number"] - 1).status == 409
+    changed(api.post("/v1/promote", number=canary["number"], wait=60))
+    assert api.post("/v1/rollback", digest=digest).status == 409
+    assert sleeping(cluster) == ["5000", "5000"]
+    changed(api.post("/v1/rollback", digest=api.get("/v1/plan", rollback="true").document["digest"], wait=60))
+    assert sleeping(cluster) == before
 
 
 @pytest.mark.long

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Iterator
+import json
+import signal
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 from support.command_line import quaestor
 from support.commanded_tree import CommandedTree, commanded_tree
 
+from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.cli.asking.configuration import read_cluster
+from quaestor_actors.core.operator.history import SAVED
 
 CONFIGURATION = """
 clusterConfig:
@@ -25,7 +30,17 @@ agents:
 
 
 class Terminal(io.StringIO):
-    """A terminal with an answer on it."""
+    """A terminal with answers on it."""
+
+    def __init__(self, answers: str, *meanwhile: Callable[[], object]) -> None:
+        """Take what happens while the first question is open."""
+        super().__init__(answers)
+        self._meanwhile = list(meanwhile)
+
+    def readline(self, *_: object) -> str:  # type: ignore[override]
+        while self._meanwhile:
+            self._meanwhile.pop(0)()
+        return super().readline()
 
     def isatty(self) -> bool:
         return True
@@ -40,9 +55,11 @@ def file(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def commanded(file: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[CommandedTree]:
-    """Run the cluster of the file."""
+def commanded(file: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> Iterator[CommandedTree]:
+    """Run the cluster of the file; the parameter is whether its launcher keeps a history, unlike one of 0.1.0."""
     with commanded_tree(file.parent, read_cluster(file.parent).spec, monkeypatch) as running:
+        if getattr(request, "param", True):
+            running.note_configuration("launched")
         yield running
 
 
@@ -53,6 +70,14 @@ def third_member(file: Path, commanded: CommandedTree) -> CommandedTree:
     return commanded
 
 
+def count(file: Path, members: object) -> None:
+    file.write_text(CONFIGURATION.replace("processCount: 2", f"processCount: {members}"))
+
+
+either_launcher = pytest.mark.parametrize("commanded", [True, False], ids=["present", "0.1.0"], indirect=True)
+
+
+@either_launcher
 def test__apply__shows_the_plan_and_ends_when_it_is_done(third_member: CommandedTree) -> None:
     answer = quaestor("apply", "--yes")
     assert answer.code == 0
@@ -89,3 +114,74 @@ def test__change_that_needs_a_restart__is_a_conflict(file: Path, commanded: Comm
     assert (answer.code, answer.out) == (5, "")
     assert "its name cannot change to 'other' while it runs" in answer.err
     assert commanded.tree.spec.name == "hello"
+
+
+@either_launcher
+@pytest.mark.parametrize(("second", "code", "members"), [("n", 1, 2), ("y", 0, 1)])
+def test__apply__file_is_saved_while_it_asks__asks_about_the_new_plan(
+    third_member: CommandedTree, file: Path, monkeypatch: pytest.MonkeyPatch, second: str, code: int, members: int
+) -> None:
+    monkeypatch.setattr("sys.stdin", Terminal(f"y\n{second}\n", partial(count, file, 1)))
+    answer = quaestor("apply")
+    assert (answer.code, answer.err.count("Go on?"), len(third_member.tree.states)) == (code, 2, members)
+    assert "the plan has changed: " in answer.err
+    assert "stop     Worker/2: " in answer.out
+
+
+def test__apply__file_is_saved_without_a_terminal__is_refused(third_member: CommandedTree, file: Path) -> None:
+    # The command asks for the status, and then for the plan.
+    third_member.happens = [lambda: None, lambda: None, partial(count, file, 1)]
+    answer = quaestor("apply", "--yes")
+    assert (answer.code, answer.out.split(":")[0], len(third_member.tree.states)) == (5, "start    Worker/3", 2)
+    assert "the plan has changed: " in answer.err
+
+
+def test__apply__file_breaks_while_it_asks__exits_2_with_the_place(
+    third_member: CommandedTree, file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sys.stdin", Terminal("y\n", partial(count, file, "many")))
+    answer = quaestor("apply")
+    assert (answer.code, len(third_member.tree.states)) == (2, 2)
+    assert f"{file}:7:19: agents[0].processCount: " in answer.err
+
+
+def test__apply__watch_takes_the_same_files_while_it_asks__is_no_error(
+    third_member: CommandedTree, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sys.stdin", Terminal("y\n", partial(third_member.take_files, SAVED)))
+    answer = quaestor("apply")
+    assert (answer.code, answer.err.count("Go on?"), len(third_member.tree.states)) == (0, 1, 3)
+
+
+def test__apply__digest__confirms_only_its_plan(third_member: CommandedTree, file: Path) -> None:
+    shown = quaestor("plan", "-c", str(file.parent))
+    digest = json.loads(quaestor("plan", "-c", str(file.parent), "-o", "json").out)["digest"]
+    assert f"digest: {digest}" in shown.err
+    count(file, 1)
+    assert quaestor("apply", "--yes", "--digest", digest).code == 5
+    assert quaestor("apply", "--yes", "--digest", "").code == 2
+    assert len(third_member.tree.states) == 2
+    count(file, 3)
+    assert (quaestor("apply", "--digest", digest).code, len(third_member.tree.states)) == (0, 3)
+
+
+@pytest.mark.parametrize(("how", "code"), [(SAVED, 5), ("apply", 0)])
+def test__apply__canary_of_a_good_configuration__is_too_late_after_the_watch(
+    third_member: CommandedTree, how: str, code: int
+) -> None:
+    third_member.take_files(how)
+    answer = quaestor("apply", "--yes", "--canary", "1")
+    assert (answer.code, "`applyChanges: manual`" in answer.err) == (code, bool(code))
+
+
+@either_launcher
+def test__apply__nothing_would_change__but_a_member_crashes__fails(commanded: CommandedTree) -> None:
+    commanded.tree.command(Command.STOP, "Worker/1")
+    assert quaestor("apply").code == 0
+    for _ in range(2):
+        commanded.tree.pass_time(2.0)
+        commanded.tree.processes.send(commanded.tree.member("Worker/2"), signal.SIGKILL)
+        commanded.tree.settle()
+    answer = quaestor("apply")
+    assert answer.code == 1
+    assert "not all members serve with the configuration:\n  Worker/2: backing off: " in answer.err

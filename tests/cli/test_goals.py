@@ -7,13 +7,12 @@ from dataclasses import replace
 import pytest
 from support.listings import LIMITED, NOW, SHOWN, host, member
 
-from quaestor_actors.actors.messages.view import AgentView, ConfigurationView, HostView, MemberView, TreeView
+from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView, TreeView
 from quaestor_actors.cli.goals.goals import (
     Goal,
     GoalProgress,
     GoalState,
     WantedState,
-    after_verdict,
     blocker_line,
     blockers,
     check,
@@ -101,20 +100,6 @@ def test__goal__is_reached_or_not(
 
 def test__replaced__not_while_the_agent_still_lists_it_for_replacement() -> None:
     assert progress(WantedState.REPLACED, UP, UP, replace(AGENT, to_replace=("Worker/1",))) is OPEN
-
-
-@pytest.mark.parametrize(
-    ("result", "number", "expected"), [("good", 8, REACHED), ("on_trial", 8, OPEN), ("good", 7, OPEN)]
-)
-def test__member_that_has_kept_its_process__is_right_after_the_verdict(
-    result: str, number: int, expected: GoalProgress
-) -> None:
-    """A rollback in the middle of an apply finds members that have not changed yet."""
-    change = ConfigurationView(number=number, result=result, reason="", at=NOW, by="ann", how="rollback to 6", former=6)
-    goals = after_verdict(goals_for(tree(UP), ["Worker/1"], WantedState.RESTARTED), change, 8)
-    assert check(here(tree(UP)), goals)[0].progress is expected
-    still_old = tree(UP, agent=replace(AGENT, to_replace=("Worker/1",)))
-    assert check(here(still_old), goals)[0].progress is OPEN
 
 
 def test__rolling_restart_of_a_member_that_has_moved_away__fails_instead_of_waiting_for_ever() -> None:

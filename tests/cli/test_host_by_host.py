@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import io
+from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
 import pytest
-from support.listings import SHOWN, host
+from support.listings import SHOWN, host, member
 
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
-from quaestor_actors.actors.messages.view import ConfigurationView, HostView
+from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView
 from quaestor_actors.cli.acting import rounds
 from quaestor_actors.cli.commands import host_by_host
+from quaestor_actors.cli.goals import following
 from quaestor_actors.core.operator.plan import Action, Plan
 from quaestor_actors.errors import ConflictError, OperationError
 
-REPLACE = Plan(actions=(Action(subject="Worker/1", verb="replace", detail="its arguments"),))
+REPLACE = Plan(actions=(Action(subject="Worker/1", verb="replace", detail="its arguments"),), digest="new-1")
 VIEW = ConfigurationView(number=7, result="good", reason="", at=0.0, by="ann", how="apply", former=7)
 
 
@@ -31,31 +34,44 @@ class World:
         self.views = {f"a{number}": VIEW for number in (1, 2, 3)}
         self.outcomes: dict[str, ConfigurationView] = {}
         self.lost: set[str] = set()
+        self.plans = dict.fromkeys(self.views, REPLACE)
+        self.later_plans: dict[str, Plan] = {}
+        """They come when the first host changes."""
+        self.states = dict.fromkeys(self.views, "serving")
 
     def status(self, _directory: Path) -> dict[str, HostView]:
         return {
             name: host(name, "lost", reason="not heard any more", is_current=False)
             if name in self.lost
-            else host(name, "joined", tree=replace(SHOWN.tree, change=view), is_current=True)
-            for name, view in self.views.items()
+            else host(name, "joined", tree=self._tree(name), is_current=True)
+            for name in self.views
         }
+
+    def _tree(self, name: str) -> TreeView:
+        return replace(SHOWN.tree, members=(member(1, self.states[name]),), actors=(), change=self.views[name])
 
     def ask(self, directory: Path, asks: Mapping[str, ConfigurationRequest], **_: Any) -> tuple[Any, Any]:
         answers = {}
         for name, request in asks.items():
             reply = ConfigurationReply(request_id="", refusal=self.refusals.get(name, ""))
             if request.only_plans:
-                reply = replace(reply, plan=REPLACE)
+                reply = replace(reply, plan=self.plans[name])
+            elif request.digest != self.plans[name].digest:
+                reply = replace(reply, refusal="the plan has changed", is_outdated=True)
             else:
+                self.plans |= self.later_plans
                 self.asked.append(name)
                 reply = replace(reply, number=8)
                 self.views[name] = self.outcomes.get(name, replace(VIEW, number=8))
             answers[name] = reply
         return self.status(directory), answers
 
-    def apply(self, hosts: str = "all", confirm: Callable[[], None] | None = None, timeout_s: float = 9.0) -> None:
+    def apply(self, hosts: str = "all", **options: Any) -> None:
         request = ConfigurationRequest(request_id="", by="ann")
-        host_by_host.carry_out(rounds.begin(Path("shop"), hosts, request, timeout_s), confirm)
+        host_by_host.carry_out(
+            rounds.begin(Path("shop"), hosts, request),
+            host_by_host.Options(**{"verb": "apply", "yes": True, **options}),
+        )
 
 
 @pytest.fixture
@@ -63,8 +79,10 @@ def world(monkeypatch: pytest.MonkeyPatch) -> World:
     made = World()
     monkeypatch.setattr(rounds, "own_host", lambda _: "a2")
     monkeypatch.setattr(rounds, "ask_hosts", made.ask)
-    for module in (rounds, host_by_host):
+    for module in (rounds, following):
         monkeypatch.setattr(module, "ask_status", made.status)
+    monkeypatch.setattr(following, "running_cluster", Path)
+    monkeypatch.setattr("sys.stdin", io.StringIO())
     return made
 
 
@@ -84,15 +102,12 @@ def test__a_host_fails__the_next_ones_do_not_change(world: World, result: str) -
         world.apply()
     assert world.asked == ["a2", "a1"]
     back = "`quaestor rollback --hosts a2` restores the previous configuration"
-    assert str(failed.value) == f"a1 has failed: 8 failed\na3: not changed; a2: changed; {back}"
+    assert str(failed.value) == f"apply on a1 has failed: 8 failed\na3: not changed; a2: changed; {back}"
 
 
-def test__a_host_refuses_it_or_the_user_does__no_host_changes(world: World) -> None:
-    def no() -> None:
-        raise click.exceptions.Exit(1)
-
-    with pytest.raises(click.exceptions.Exit):
-        world.apply(confirm=no)
+def test__a_host_refuses_it_or_nobody_confirms__no_host_changes(world: World) -> None:
+    with pytest.raises(click.UsageError):
+        world.apply(yes=False)
     world.refusals["a3"] = "there is no program w.py"
     with pytest.raises(ConflictError, match=r"^a3: there is no program w\.py\nnothing was done on any host$"):
         world.apply()
@@ -116,10 +131,45 @@ def test__no_verdict_in_time__the_command_ends_and_names_the_others(
     with pytest.raises(click.exceptions.Exit) as ended:
         world.apply(timeout_s=0.01)
     assert (ended.value.exit_code, world.asked) == (124, ["a2"])
-    assert "after 0.01 s a2 continues the change; a1, a3: not changed" in capsys.readouterr().err
+    error = capsys.readouterr().err
+    assert "after 0.01 s apply on a2 is not done, and continues" in error
+    assert error.endswith("a1, a3: not changed\n")
 
 
 def test__another_configuration_comes_meanwhile__the_round_ends(world: World) -> None:
     world.outcomes["a2"] = replace(VIEW, number=9, by="bob")
-    with pytest.raises(OperationError, match="a2 has failed: configuration 9 came there meanwhile, by bob"):
+    with pytest.raises(OperationError, match="a2 has failed: configuration 9 has replaced 8 meanwhile"):
         world.apply()
+
+
+def test__plan_of_a_later_host_changes__the_round_ends_before_it(world: World) -> None:
+    world.later_plans["a1"] = replace(REPLACE, digest="other-1")
+    with pytest.raises(OperationError, match=r"the plan of a1 has changed: it was made for other files.*\na3: not"):
+        world.apply()
+    assert world.asked == ["a2"]
+
+
+@pytest.mark.parametrize(("digest", "asked"), [("new-2", ["a2", "a1", "a3"]), ("other-2", ["a2"])])
+def test__later_host_has_taken_files_by_itself__counts_only_with_the_confirmed_ones(
+    world: World, digest: str, asked: list[str]
+) -> None:
+    world.later_plans["a1"] = Plan(digest=digest)
+    with suppress(OperationError):
+        world.apply()
+    assert world.asked == asked
+
+
+@pytest.mark.parametrize("digest", ["new-1", "new-1.new-1.new-2", "new-1.new-1.new-1.new-1", "what"])
+def test__digest_of_other_plans__no_host_changes(world: World, digest: str) -> None:
+    with pytest.raises(ConflictError, match="has changed: "):
+        world.apply(digest=digest)
+    assert world.asked == []
+    world.apply(digest="new-1.new-1.new-1", yes=False)
+    assert len(world.asked) == 3
+
+
+def test__member_of_a_host_was_given_up__the_next_hosts_do_not_change(world: World) -> None:
+    world.states["a1"] = "failed"
+    with pytest.raises(OperationError, match="Worker/1@a1: failed"):
+        world.apply()
+    assert world.asked == ["a2", "a1"]

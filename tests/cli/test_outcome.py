@@ -1,28 +1,39 @@
-"""The outcome of a change that a program has asked for."""
+"""The outcome of a change that a command or a program has asked for."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Any
 
 import pytest
 from support.listings import NOW, SHOWN, host, member
 
-from quaestor_actors.actors.messages.view import AgentView, ConfigurationView, HostView, MemberView
-from quaestor_actors.cli.acting.outcome import Change, outcome_of
+from quaestor_actors.actors.messages.view import ActorView, AgentView, ConfigurationView, HostView, JobView, MemberView
 from quaestor_actors.cli.goals.goals import Goal, GoalProgress, WantedState
+from quaestor_actors.cli.goals.outcome import Change, WantedConfiguration, outcome_of
+from quaestor_actors.core.operator.change import Canary
 
 REACHED, OPEN, FAILED = GoalProgress.REACHED, GoalProgress.OPEN, GoalProgress.FAILED
 AGENT = AgentView(agent="Worker", phase="running", reason="", waits_for=())
 STOP = Change(title="stop Worker", goals=(Goal(member="Worker/1", outcome=WantedState.STOPPED, state="serving"),))
-APPLY = Change(title="apply", number=8)
+ONE = Canary(count=1)
+VIEW = ConfigurationView(number=8, result="good", reason="", at=NOW, by="ann", how="apply", former=7)
+REPLACE = Goal(member="Worker/1", outcome=WantedState.RESTARTED, state="serving", incarnation=1)
 
 
-def hosts(*members: MemberView, result: str = "good", number: int = 8, differs: str = "") -> dict[str, HostView]:
+def applying(*goals: Goal, **wanted: Any) -> Change:
+    return Change(title="apply", goals=goals, configuration=WantedConfiguration(number=8, **wanted))
+
+
+def hosts(
+    *members: MemberView, agent: AgentView = AGENT, actors: tuple[ActorView, ...] = (), **change: Any
+) -> dict[str, HostView]:
     """Return this host with these members, and its last configuration."""
-    change = ConfigurationView(
-        number=number, result=result, reason="", at=NOW, by="ann", how="apply", former=7, differs=differs
-    )
-    return {"": host("", "here", tree=replace(SHOWN.tree, members=members, agents=(AGENT,), change=change))}
+    tree = replace(SHOWN.tree, members=members, agents=(agent,), actors=actors, change=replace(VIEW, **change))
+    return {"": host("", "here", tree=tree)}
+
+
+APPLY = applying()
 
 
 @pytest.mark.parametrize(
@@ -39,11 +50,13 @@ def hosts(*members: MemberView, result: str = "good", number: int = 8, differs: 
         ),
         (APPLY, hosts(), REACHED, ""),
         (APPLY, hosts(result="on_trial"), OPEN, ""),
-        (APPLY, hosts(number=7), OPEN, ""),
+        (APPLY, {}, OPEN, ""),
         (APPLY, hosts(result="rolled_back", differs="8 failed"), FAILED, "apply has failed: 8 failed"),
-        (APPLY, hosts(number=9), FAILED, "apply has failed: configuration 9 came there meanwhile, by ann"),
-        (replace(APPLY, needs_verdict=False), hosts(result="on_trial"), REACHED, ""),
-        (replace(APPLY, starts=frozenset({"Worker"})), hosts(member(1, "starting")), OPEN, ""),
+        (APPLY, hosts(number=9), FAILED, "apply has failed: configuration 9 has replaced 8 meanwhile (apply by ann)"),
+        (APPLY, hosts(number=7), FAILED, "apply has failed: configuration 7 has replaced 8 meanwhile (apply by ann)"),
+        (applying(needs_verdict=False), hosts(result="on_trial"), REACHED, ""),
+        (applying(needs_verdict=False), hosts(result="rolled_back"), REACHED, ""),
+        (applying(starts=frozenset({"Worker"})), hosts(agent=replace(AGENT, phase="waiting")), OPEN, ""),
     ],
 )
 def test__change__has_come_true_or_not(
@@ -62,8 +75,89 @@ def test__member_that_has_given_up__is_named_with_its_reason() -> None:
     assert outcome.fault == "restart Worker has failed:\n  Worker/1: failed: no such program"
 
 
+@pytest.mark.parametrize(
+    ("found", "progress"),
+    [
+        (member(1), REACHED),
+        (member(1, "drained"), REACHED),
+        (member(1, "stopped"), REACHED),
+        (replace(member(1, "stopped"), failed_at=NOW - 9, since=NOW), REACHED),
+        (replace(member(1, "stopped"), failed_at=NOW, since=NOW), FAILED),
+        (replace(member(1, "stopped"), completed=True), REACHED),
+        (replace(member(1, "failed"), job=JobView(schedule=None, time_zone="UTC", next_at=None)), REACHED),
+        (member(1, "failed"), FAILED),
+        (replace(member(1, "backing_off"), failures=2), FAILED),
+        (replace(member(1), failures=1), REACHED),
+        (replace(member(1), failures=2), OPEN),
+        *((member(1, state), OPEN) for state in ("pending", "starting", "degraded", "stopping", "unknown")),
+    ],
+)
+def test__good_configuration__also_needs_the_members_that_it_does_not_touch(
+    found: MemberView, progress: GoalProgress
+) -> None:
+    outcome = outcome_of(APPLY, hosts(found))
+    assert outcome.progress is progress
+    assert [each.goal.member for each in outcome.states] == ([] if progress is REACHED else ["Worker/1"])
+    assert outcome_of(applying(needs_all_members=False), hosts(found)).progress is REACHED
+
+
+def test__member_that_was_given_up__ends_the_wait_for_those_that_need_it() -> None:
+    assert outcome_of(APPLY, hosts(member(1, "failed"), member(2, "pending"))).progress is FAILED
+
+
+@pytest.mark.parametrize(
+    ("found", "progress"),
+    [
+        (hosts(member(1)), REACHED),
+        (hosts(), REACHED),
+        (hosts(member(1, "stopped")), REACHED),
+        (hosts(member(1), result="on_trial"), OPEN),
+        (hosts(member(1), agent=replace(AGENT, to_replace=("Worker/1",))), OPEN),
+        (hosts(member(1), agent=replace(AGENT, affected=1)), OPEN),
+    ],
+)
+def test__member_without_a_new_process__is_right_after_the_verdict(
+    found: dict[str, HostView], progress: GoalProgress
+) -> None:
+    """A rollback in the middle of an apply finds members that have not changed yet. Others are stopped or removed."""
+    assert outcome_of(applying(REPLACE), found).progress is progress
+
+
+@pytest.mark.parametrize(
+    "found",
+    [
+        hosts(member(1), step="step 3 of 3: commit"),
+        hosts(member(1), replace(member(1), member="Removed/1")),
+        hosts(actors=(replace(SHOWN.tree.actors[0], name="agent/Removed", state="stopping"),)),
+    ],
+)
+def test__good_configuration__is_done_only_after_its_commit(found: dict[str, HostView]) -> None:
+    assert outcome_of(APPLY, found).progress is OPEN
+
+
 def test__canary__the_members_that_have_it_are_those_of_the_answer() -> None:
-    found = hosts(replace(member(1), is_changed=True), member(2), result="canary")
-    outcome = outcome_of(replace(APPLY, has_canary=True), found)
+    found = hosts(replace(member(1), is_changed=True), member(2), result="canary", canary="1")
+    removal = Goal(member="Worker/2", outcome=WantedState.GONE, state="serving")
+    outcome = outcome_of(applying(removal, canary=ONE), found)
     assert [each.goal.member for each in outcome.states] == ["Worker/1"]
     assert outcome.progress is REACHED
+    assert "is a canary, so only some members have it; `quaestor promote`" in outcome_of(APPLY, found).fault
+
+
+@pytest.mark.parametrize(
+    ("canary", "changed", "result", "error"),
+    [
+        (ONE, 1, "canary", ""),
+        (ONE, 2, "on_trial", "2 members of Worker have configuration 8 already (apply); run `quaestor abort` first"),
+        (Canary(count=50, is_percent=True), 2, "canary", ""),
+        (ONE, 0, "good", "all members have configuration 8 already (apply); run `quaestor rollback` first"),
+    ],
+)
+def test__canary_of_a_trial_under_way__fails_if_more_members_have_it(
+    canary: Canary, changed: int, result: str, error: str
+) -> None:
+    limit = "" if result == "good" else str(canary)
+    found = hosts(*map(member, (1, 2, 3, 4)), agent=replace(AGENT, changed=changed), result=result, canary=limit)
+    outcome = outcome_of(applying(canary=canary, limits_trial=True), found)
+    assert outcome.progress is (FAILED if error else REACHED)
+    assert error in outcome.fault

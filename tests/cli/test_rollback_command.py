@@ -29,6 +29,7 @@ def commanded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Comma
         (tmp_path / CLUSTER_FILE).write_text(TEXT % count)
         history.judge(history.add(read_cluster(tmp_path).configuration, by="anna", how="apply"), Result.GOOD)
     with commanded_tree(tmp_path, read_cluster(tmp_path).spec, monkeypatch) as running:
+        running.note_configuration()
         yield running
 
 

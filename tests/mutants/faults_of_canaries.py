@@ -53,9 +53,9 @@ FAULTS_OF_CANARIES = (
     ),
     Fault(
         name="canaries: promote ends before the other members have followed",
-        file="cli/commands/trial.py",
-        old='follow_change("promote", directory, decision.goals, timeout_s, ',
-        new='follow_change("promote", directory, (), timeout_s, ',
+        file="cli/acting/trial.py",
+        old="goals=decision.goals, configuration=wanted)",
+        new="configuration=None)",
         tests=_DECIDED,
     ),
     Fault(

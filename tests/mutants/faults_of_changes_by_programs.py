@@ -6,50 +6,49 @@ from mutants.planting import Fault
 
 _OUTCOMES = ("tests/cli/test_outcome.py",)
 _OPERATING = ("tests/api/test_operating.py",)
-_GOALS = ("tests/cli/test_goals.py",)
 
 FAULTS_OF_CHANGES_BY_PROGRAMS = (
     Fault(
         name="changes: a configuration that was rolled back has come true",
-        file="cli/acting/rounds.py",
-        old='    return change.differs or change.reason if change.result in FAILED else ""\n',
-        new='    return ""\n',
+        file="cli/goals/outcome.py",
+        old="        return view.differs or view.reason\n",
+        new='        return ""\n',
         tests=_OUTCOMES,
     ),
     Fault(
         name="changes: a host that has not obeyed is forgotten",
-        file="cli/acting/outcome.py",
-        old="    elif change.fault:\n",
-        new="    elif change.fault and not states:\n",
+        file="cli/goals/outcome.py",
+        old=" if change.fault else replace(",
+        new=" if change.fault and not states else replace(",
         tests=_OUTCOMES,
     ),
     Fault(
         name="changes: a new agent has started before its members serve",
-        file="cli/acting/outcome.py",
-        old='if each.member.rpartition("/")[0] in change.starts or (',
-        new="if (",
+        file="cli/goals/outcome.py",
+        old="is_canary or not _has_silent_agent(wanted, tree)",
+        new="True",
         tests=_OUTCOMES,
     ),
     Fault(
         name="changes: a silent cluster has done everything",
-        file="cli/acting/outcome.py",
-        old="    elif judged is None or not hosts or any(",
-        new="    elif judged is None or any(",
+        file="cli/goals/outcome.py",
+        old="    if not hosts or change.configuration",
+        new="    if change.configuration",
         tests=_OUTCOMES,
     ),
     Fault(
         name="changes: a member that keeps its process is waited for in vain",
-        file="cli/goals/goals.py",
-        old="    return tuple(replace(goal, is_settled=True) for goal in goals)\n",
-        new="    return goals\n",
-        tests=_GOALS,
+        file="cli/goals/outcome.py",
+        old="is_settled=is_decided and view is not None",
+        new="is_settled=False",
+        tests=_OUTCOMES,
     ),
     Fault(
         name="changes: the verdict on an earlier configuration counts",
-        file="cli/goals/goals.py",
-        old="    if change is None or change.number < number or change.result != Result.GOOD:\n",
-        new="    if change is None or change.result != Result.GOOD:\n",
-        tests=_GOALS,
+        file="cli/goals/outcome.py",
+        old="    if view.number != wanted.number:\n",
+        new="    if view.number > wanted.number:\n",
+        tests=_OUTCOMES,
     ),
     Fault(
         name="changes: a script takes the end of the time for success",
@@ -74,9 +73,9 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     ),
     Fault(
         name="changes: an apply waits for a verdict on the first configuration",
-        file="cli/api/operating.py",
-        old="    return before is None or before.number != number or before.former is not None\n",
-        new="    return True\n",
+        file="cli/acting/rounds.py",
+        old="is_tried = last.former is not None and ",
+        new="is_tried = ",
         tests=_OPERATING,
     ),
     Fault(

@@ -20,9 +20,9 @@ FAULTS_OF_COMMANDS = (
     ),
     Fault(
         name="commands: a member that was given up is no failure beside others that serve",
-        file="cli/goals/following.py",
-        old="    if any(each.progress is GoalProgress.FAILED for each in states):",
-        new="    if all(each.progress is GoalProgress.FAILED for each in states):",
+        file="cli/goals/outcome.py",
+        old="    if _has(states, GoalProgress.FAILED):",
+        new="    if not _has(states, GoalProgress.REACHED):",
         tests=_COMMANDING,
     ),
     Fault(
@@ -76,14 +76,14 @@ FAULTS_OF_COMMANDS = (
     ),
     Fault(
         name="apply: goes on unasked where there is no terminal",
-        file="cli/commands/apply.py",
-        old="    elif not waiting.yes:\n",
-        new="    elif not waiting.yes and sys.stdin.isatty():\n",
+        file="cli/commands/host_by_host.py",
+        old="    if not (options.yes or options.digest) and ",
+        new="    if not (options.yes or options.digest) and sys.stdin.isatty() and ",
         tests=_APPLYING,
     ),
     Fault(
         name="apply: goes on after a no",
-        file="cli/commands/apply.py",
+        file="cli/commands/host_by_host.py",
         old='        click.echo("nothing was done", err=True)\n        raise click.exceptions.Exit(ExitCode.FAILED)\n',
         new='        click.echo("nothing was done", err=True)\n',
         tests=_APPLYING,

@@ -88,6 +88,18 @@ def test__deploy_that_fails__is_a_problem_with_its_reason(page: Page, shop: Shop
     expect(page.locator("#notices .bad")).to_contain_text("did you mean")
 
 
+def test__files_change_while_the_plan_is_shown__the_new_plan_is_shown(page: Page, shop: Shop) -> None:
+    press(page, "Review changes")
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("replace Checkout/2")
+    shop.edit("processCount: 2", "processCount: 1")
+    dialog.get_by_role("button", name="Apply").click()
+    expect(dialog).to_contain_text(re.compile("The plan has changed: .*stop Checkout/2"))
+    assert in_force(shop) == [(1, "launched")]
+    confirm(page, "Apply")
+    expect(page.locator("#configuration")).to_contain_text("Configuration 2 is in force")
+
+
 def test__question_about_a_deploy_that_has_ended__sends_nothing(page: Page, shop: Shop) -> None:
     deploy(page, "Try a canary")
     press(page, "Go back to 1")

@@ -1,7 +1,8 @@
 """A cluster in this process for the verbs of the command line: real actors, and one clock for both.
 
 The verbs' own code runs as it is. In the place of their connection to another process is one to actors in this one. The
-launcher is played, too: it reads the configuration when it is asked to, and keeps what was scaled.
+launcher is played, too: it reads the configuration when it is asked to, and keeps what was scaled. Like one of 0.1.0,
+it keeps no history, until a test calls `note_configuration`.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -16,8 +18,10 @@ from typing import Any
 import pytest
 from support.simple_tree import SimpleTree, simple_tree
 
-from quaestor_actors.actors.messages.launcher import ReloadWanted, Scaled
-from quaestor_actors.actors.messages.operator import ReloadRequest
+from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
+from quaestor_actors.actors.messages.launcher import ConfigurationNoted, ReloadWanted, Scaled
+from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest
+from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import (
@@ -29,10 +33,11 @@ from quaestor_actors.adapters.records.runtime_directory import (
 from quaestor_actors.cli.acting import trial
 from quaestor_actors.cli.asking import hosts as asking
 from quaestor_actors.cli.asking.configuration import Reading, read_cluster
-from quaestor_actors.cli.asking.history import history_of
-from quaestor_actors.cli.commands import apply, plan, wait
+from quaestor_actors.cli.asking.history import entry_of, history_of
+from quaestor_actors.cli.commands import apply, host_by_host, plan, wait
 from quaestor_actors.cli.goals import following
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.errors import ConfigError
 
 LAUNCHER_PID = 4711
 
@@ -59,25 +64,65 @@ class CommandedTree:
         """The classes of all requests."""
         self._received = 0
         """How many of the tree's messages the present connection has passed, or returned."""
-        self._entry = 0
-        """The former configuration that somebody wants back."""
+        self._replies: list[ConfigurationReply] = []
+        """Those of the launcher that were not received yet."""
+        self._number = 0
+        """That of the configuration in force."""
         self._launched = 0
         """How many of them the launcher has seen."""
 
     def send(self, _address: Any, message: Any) -> None:
         """Send the root a message."""
         self.asked.append(type(message).__name__)
-        if isinstance(message, ReloadRequest):
-            self._entry = message.entry
         if self.happens:
             self.happens.pop(0)()
         self._received = self._launched = len(self.tree.heard)
+        if isinstance(message, ConfigurationRequest):
+            self._replies.append(self._answer(message))
+            return
         self.tree.send(self.tree.root, message)
         self.tree.settle()
         self._play_launcher()
 
+    def note_configuration(self, how: str = "apply") -> None:
+        """Show the present configuration as the next good one."""
+        self._number += 1
+        view = ConfigurationView(
+            number=self._number, result="good", reason="", at=0.0, by="anna", how=how, former=self._number
+        )
+        self.tree.send(self.tree.root, ConfigurationNoted(view=view))
+        self.tree.settle()
+
+    def take_files(self, how: str, entry: int = 0) -> None:
+        """Put the files in force without a trial, or an entry of the history."""
+        self.tree.reload(self._read(entry))
+        self.note_configuration(how)
+
+    def _read(self, entry: int = 0) -> ClusterSpec:
+        former = entry_of(history_of(self.tree.spec.name)[1], entry).configuration if entry else None
+        reading = read_cluster(self.tree.folder, former=former)
+        return replace(reading.spec, origin=reading.configuration)
+
+    def _answer(self, request: ConfigurationRequest) -> ConfigurationReply:
+        reply = ConfigurationReply(request_id=request.request_id)
+        try:
+            self.tree.send(self.tree.root, PlanRequest(request_id="", spec=self._read(request.entry)))
+        except ConfigError as error:
+            return replace(reply, refusal=str(error))
+        self.tree.settle()
+        planned = next(each.plan for each in reversed(self.tree.heard) if isinstance(each, PlanReply))
+        if request.only_plans:
+            return replace(reply, plan=planned)
+        if request.digest not in {"", planned.digest}:
+            return replace(reply, refusal="the plan has changed", is_outdated=True)
+        if planned.actions:
+            self.take_files("apply", request.entry)
+        return replace(reply, number=self._number)
+
     def receive(self, timeout_s: float) -> Any:
         """Return the next message; None if there is none in time."""
+        if self._replies:
+            return self._replies.pop()
         if self._received == len(self.tree.heard):
             self.tree.pass_time(timeout_s)
             self._play_launcher()
@@ -89,9 +134,7 @@ class CommandedTree:
     def _play_launcher(self) -> None:
         for each in self.tree.heard[self._launched :]:
             if isinstance(each, ReloadWanted):
-                entry = history_of(self.tree.spec.name)[1].entry(self._entry)
-                former = None if entry is None else entry.configuration
-                self.tree.reload(read_cluster(self.tree.folder, former=former).spec)
+                self.tree.reload(self._read())
             elif isinstance(each, Scaled):
                 self.tree.spec = each.after
         self._launched = len(self.tree.heard)
@@ -116,7 +159,7 @@ def commanded_tree(folder: Path, spec: ClusterSpec, monkeypatch: pytest.MonkeyPa
         # This process holds the lock, and a process cannot see its own locks.
         monkeypatch.setattr(runtime_directory, "launcher_of", lambda _directory: LAUNCHER_PID)
         time = SimpleNamespace(monotonic=tree.clock.now, time=tree.clock.wall_clock, sleep=tree.pass_time)
-        for module in (apply, asking, following, trial, wait):
+        for module in (host_by_host, asking, following, trial, wait):
             monkeypatch.setattr(module, "time", time)
         for module in (apply, plan):
             monkeypatch.setattr(module, "Reader", ReadHere)

@@ -196,6 +196,8 @@ HEALTHS = {
 """There was no time to ask the second service."""
 
 PLAN = Plan(
+    digest="5c1e07ab-93f2d4c0",
+    steps=("prove Worker", "replace Worker", "commit"),
     actions=(
         Action(
             subject="demo",
@@ -219,7 +221,7 @@ PLAN = Plan(
         Action(
             subject="Report", verb="stop", detail="12 members, no longer configured, and their reason is a long one"
         ),
-    )
+    ),
 )
 
 

@@ -37,7 +37,10 @@ _ERRORS = {
 
 _ERROR = {
     "type": "object",
-    "properties": {"error": {"type": "string", "description": "The reason, and usually the remedy, for people."}},
+    "properties": {
+        "error": {"type": "string", "description": "The reason, and usually the remedy, for people."},
+        "is_outdated": {"type": "boolean", "description": "The request had the digest of a plan that has changed."},
+    },
     "required": ["error"],
 }
 _REMARKS = {

@@ -16,13 +16,17 @@ from quaestor_actors.cli.advice import quaestor
 from quaestor_actors.cli.asking.hosts import ask_root, fetch_here_in
 from quaestor_actors.cli.drawing.changes import ON_TRIAL
 from quaestor_actors.cli.drawing.status import members_in_order
+from quaestor_actors.cli.drawing.text import words
 from quaestor_actors.cli.goals.following import POLL_S
 from quaestor_actors.cli.goals.goals import Goal, WantedState, goals_for
+from quaestor_actors.cli.goals.outcome import Change, WantedConfiguration
+from quaestor_actors.core.operator.history import Result
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.system.network.running_clusters import launch_command
 
 TAKEN_S = 35.0
 """The launcher reads its files and notifies the root within this time, or it has failed."""
+_TAKEN_BACK = frozenset({Result.ABORTED, Result.ROLLED_BACK})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,8 +86,8 @@ def _decision(step: Step, before: TreeView, change: ConfigurationView, concerned
     )
 
 
-def decide(directory: Path, decision: Decision, *, by: str, confirm: Callable[[], None] | None = None) -> None:
-    """Send a decision to the launcher, and wait until it has taken it.
+def decide(directory: Path, decision: Decision, *, by: str, confirm: Callable[[], None] | None = None) -> Change:
+    """Send a decision to the launcher, wait until it has taken it, and return the change for which to wait.
 
     Args:
         directory: the cluster's runtime directory.
@@ -92,6 +96,7 @@ def decide(directory: Path, decision: Decision, *, by: str, confirm: Callable[[]
         confirm: asks whether to go on, and raises an exception if not; None: do not ask.
 
     Raises:
+        ConflictError: the configuration that it is about is no longer undecided.
         OperationError: there is no launcher, or it has not taken the decision.
     """
     if runtime_directory.launcher_of(directory) is None:
@@ -101,20 +106,35 @@ def decide(directory: Path, decision: Decision, *, by: str, confirm: Callable[[]
         )
     if confirm is not None:
         confirm()
-    request = decision.step
-    ask_root(directory, lambda request_id: ReloadRequest(request_id=request_id, step=request, by=by), ReloadReply)
-    wait_for_launcher(directory, lambda tree: tree.change is not None and _is_taken(decision, tree.change))
+    step, number = decision.step, decision.change.number
+    # A launcher of 0.2.0 does not look at the number.
+    if not _is_open(decision, now := fetch_here_in(directory).tree.change):
+        raise _refuse(decision, now)
+    ask_root(
+        directory, lambda request_id: ReloadRequest(request_id=request_id, step=step, by=by, entry=number), ReloadReply
+    )
+    now = wait_for_launcher(directory, lambda tree: not _is_open(decision, tree.change)).change
+    is_promotion = step is Step.PROMOTE
+    if now is None or now.number != number or not (is_promotion or now.result in _TAKEN_BACK):
+        raise _refuse(decision, now)
+    wanted = WantedConfiguration(number=number, needs_verdict=is_promotion, needs_all_members=is_promotion)
+    return Change(title=step.value, goals=decision.goals, configuration=wanted)
 
 
-def _is_taken(decision: Decision, now: ConfigurationView) -> bool:
-    """Return whether the launcher has taken a decision, by what it shows about the configuration."""
-    if decision.step is Step.PROMOTE:
-        return now.number != decision.change.number or not now.canary
-    return now.result not in {*ON_TRIAL, "paused"}
+def _is_open(decision: Decision, now: ConfigurationView | None) -> bool:
+    """Return whether the configuration that a decision is about still waits for it."""
+    if now is None or now.number != decision.change.number:
+        return False
+    return bool(now.canary) if decision.step is Step.PROMOTE else now.result in {*ON_TRIAL, Result.PAUSED}
 
 
-def wait_for_launcher(directory: Path, has_obeyed: Callable[[TreeView], bool]) -> None:
-    """Wait until the launcher has done what it was asked for.
+def _refuse(decision: Decision, now: ConfigurationView | None) -> ConflictError:
+    present = "" if now is None else f": configuration {now.number} is {words(now.result)} ({now.how} by {now.by})"
+    return ConflictError(f"configuration {decision.change.number} no longer waits for {decision.step.value}{present}")
+
+
+def wait_for_launcher(directory: Path, has_obeyed: Callable[[TreeView], bool]) -> TreeView:
+    """Wait until the launcher has done what it was asked for, and return the tree that shows it.
 
     Raises:
         OperationError: it has not.
@@ -123,8 +143,8 @@ def wait_for_launcher(directory: Path, has_obeyed: Callable[[TreeView], bool]) -
     while time.monotonic() < deadline:
         # The root may be replaced meanwhile; its successor answers.
         with contextlib.suppress(NotRunningError):
-            if has_obeyed(fetch_here_in(directory).tree):
-                return
+            if has_obeyed(tree := fetch_here_in(directory).tree):
+                return tree
         time.sleep(POLL_S)
     raise OperationError(
         f"the launcher of {directory.name!r} has not taken the new configuration: its own output says why"

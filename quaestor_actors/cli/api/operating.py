@@ -16,11 +16,17 @@ from starlette.responses import Response
 
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
-from quaestor_actors.actors.messages.launcher import Step
-from quaestor_actors.actors.messages.view import ConfigurationView, HostView
+from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.cli.acting.members import command_members
-from quaestor_actors.cli.acting.outcome import Change, Outcome, outcome_of
-from quaestor_actors.cli.acting.rounds import Round, begin, change_host, plans_of, round_here
+from quaestor_actors.cli.acting.rounds import (
+    OutdatedPlanError,
+    RefusedError,
+    Round,
+    begin,
+    change_host,
+    check_digest,
+    plans_of,
+)
 from quaestor_actors.cli.acting.scaling import scale_agent
 from quaestor_actors.cli.acting.trial import Decision, decide, to_abort, to_promote
 from quaestor_actors.cli.api.documents import json_response
@@ -32,12 +38,12 @@ from quaestor_actors.cli.drawing.changes import change_document
 from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION, document_of
 from quaestor_actors.cli.drawing.plan import listing_of_hosts, plan_listing, under_way
 from quaestor_actors.cli.goals.following import FIRST_POLL_S, POLL_S, ask_about
-from quaestor_actors.cli.goals.goals import GoalProgress, GoalState, WantedState, goals_of_plan, report
+from quaestor_actors.cli.goals.goals import GoalProgress, GoalState, WantedState
+from quaestor_actors.cli.goals.outcome import Change, Outcome, outcome_of, report_delay
 from quaestor_actors.cli.remarks import collected_remarks, remark
 from quaestor_actors.core.operator.api_access import Permission
 from quaestor_actors.core.operator.change import typed_canary
 from quaestor_actors.core.operator.plan import Plan
-from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 
 REACHED, UNDER_WAY, NOT_IN_TIME, FAILED = 200, 202, 417, 424
@@ -69,7 +75,7 @@ async def _carried_out(asked: Asked, begin_change: Callable[[], Change]) -> Outc
 async def _followed(asked: Asked, change: Change) -> Outcome:
     """Follow a change until it is over, the time is, or the client has gone. The cluster goes on in any case."""
     deadline, pause_s = time.monotonic() + asked.values["wait"], FIRST_POLL_S
-    has_others = any({change.host, *(goal.host for goal in change.goals)})
+    has_others = change.names_hosts
     hosts = await run_in_threadpool(_hosts, asked.directory, has_others)
     while True:
         outcome = outcome_of(change, hosts)
@@ -121,8 +127,7 @@ def _answer(asked: Asked, outcomes: Sequence[Outcome], remarks: Sequence[str], *
         GoalProgress.OPEN: (UNDER_WAY, ""),
     }[last.progress]
     if last.progress is GoalProgress.OPEN and wait_s:
-        headline = f"after {wait_s:g} s {last.change.title} is not done, and continues:"
-        status, fault = NOT_IN_TIME, report(last.states, headline).removesuffix(":")
+        status, fault = NOT_IN_TIME, report_delay(last, wait_s)
     document = {
         "schemaVersion": SCHEMA_VERSION,
         "cluster": asked.directory.name,
@@ -192,8 +197,11 @@ async def scale(asked: Asked) -> Response:
 
 
 def plan(asked: Asked) -> Any:
-    """Return what the configuration files would change, and change nothing."""
-    this = _round(asked, ConfigurationRequest(request_id=""))
+    """Return what the configuration files or a rollback would change, and change nothing."""
+    goes_back = asked.values["rollback"]
+    if asked.values["number"] is not None and not goes_back:
+        raise HTTPException(400, "number is for the plan of a rollback: add rollback=true")
+    this = _round(asked, _request_rollback(asked) if goes_back else ConfigurationRequest(request_id=""))
     plans = plans_of(this)
     if this.order != (THIS_HOST,):
         return document_of(listing_of_hosts(plans, cluster=asked.directory.name))
@@ -211,42 +219,49 @@ async def apply(asked: Asked) -> Response:
 
 async def rollback(asked: Asked) -> Response:
     """Roll back to a previous configuration."""
+    return await _change_configuration(asked, "rollback", await run_in_threadpool(_request_rollback, asked))
+
+
+def _request_rollback(asked: Asked) -> ConfigurationRequest:
     number = asked.values["number"]
     if asked.values["hosts"]:
         if number is not None:
             raise HTTPException(400, "with hosts, each host goes back to its own last good one: leave out number")
-        request = ConfigurationRequest(request_id="", goes_back=True)
-    else:
-        past = await run_in_threadpool(history_in, logs_in(asked.directory))
-        entry = entry_before(past) if number is None else entry_of(past, number)
-        request = ConfigurationRequest(request_id="", entry=entry.number)
-    return await _change_configuration(asked, "rollback", request)
+        return ConfigurationRequest(request_id="", goes_back=True)
+    past = history_in(logs_in(asked.directory))
+    entry = entry_before(past) if number is None else entry_of(past, number)
+    return ConfigurationRequest(request_id="", entry=entry.number)
 
 
 def _round(asked: Asked, request: ConfigurationRequest) -> Round:
     """Return the hosts that a client has named, or this one."""
-    named, wait_s = asked.values["hosts"], asked.values.get("wait", 0.0)
-    if not named:
-        return round_here(asked.directory, request, wait_s)
-    this = begin(asked.directory, ",".join(named), request, wait_s)
+    if not (named := asked.values["hosts"]):
+        return Round(directory=asked.directory, request=request)
+    this = begin(asked.directory, ",".join(named), request)
     for reason in this.left_out:
         remark(f"left out: {reason}")
     return this
 
 
-async def _change_configuration(asked: Asked, title: str, request: ConfigurationRequest) -> Response:
+async def _change_configuration(asked: Asked, verb: str, request: ConfigurationRequest) -> Response:
     """Change one host after the other, until one has failed."""
     if asked.values["hosts"] and not asked.values["wait"]:
         raise HTTPException(400, "hosts takes one host after the other: say with wait how long each may take")
-    request = replace(request, by=asked.token.name)
+    request, digest = replace(request, by=asked.token.name), asked.values["digest"]
     with collected_remarks() as remarks:
         this = await run_in_threadpool(_round, asked, request)
         plans = await run_in_threadpool(plans_of, this)
         outcomes: list[Outcome] = []
-        for host in this.order:
-            outcomes.append(await _carried_out(asked, partial(_begin_on, this, host, plans[host], title)))
-            if outcomes[-1].progress is not GoalProgress.REACHED:
-                break
+        try:
+            if digest:
+                await run_in_threadpool(check_digest, this, plans, digest)
+            for host in this.order:
+                send = partial(_begin_on, this, host, plans[host], verb, is_binding=bool(digest))
+                outcomes.append(await _carried_out(asked, send))
+                if outcomes[-1].progress is not GoalProgress.REACHED:
+                    break
+        except OutdatedPlanError as error:
+            return json_response({"error": f"{error}; nothing was done", "is_outdated": True}, 409, remarks=remarks)
         if this.left_out and outcomes[-1].progress is GoalProgress.REACHED:
             fault = "not all hosts have the configuration; name those that were left out when they are back"
             outcomes[-1] = replace(outcomes[-1], progress=GoalProgress.FAILED, fault=fault)
@@ -254,36 +269,25 @@ async def _change_configuration(asked: Asked, title: str, request: Configuration
         return _answer(asked, outcomes, remarks, actions=actions)
 
 
-def _begin_on(this: Round, host: str, plan: Plan, title: str) -> Change:
-    before = ask_about(this.directory, has_others=bool(host))[host].tree
-    number, refusal = change_host(this, host)
-    title = f"{title} on {host}" if host else title
-    if refusal:
-        return Change(title=title, host=host, fault=refusal)
-    change = Change(title=title, host=host, number=number, has_canary=bool(this.request.canary))
-    if before is None or change.has_canary:
-        return change
-    return replace(
-        change,
-        needs_verdict=_is_tried(before.change, number),
-        # The plan names the members of all agents but the new ones.
-        goals=goals_of_plan(plan, ClusterSpec(name=this.directory.name), before, host=host),
-        starts=frozenset(action.subject for action in plan.actions if action.verb == "start"),
-    )
+def _begin_on(this: Round, host: str, plan: Plan, verb: str, *, is_binding: bool) -> Change:
+    try:
+        return change_host(this, host, plan, verb, is_binding=is_binding)
+    except ConflictError as error:
+        # 409 says that nothing has changed. That is not known of a host that has not answered.
+        if host == this.order[0] and not isinstance(error, RefusedError):
+            raise
+        return Change(title=f"{verb} on {host}" if host else verb, host=host, fault=str(error))
 
 
-def _is_tried(before: ConfigurationView | None, number: int) -> bool:
-    """Return whether a configuration has to prove itself. The first one of a cluster stays, whatever its members do."""
-    return before is None or before.number != number or before.former is not None
-
-
-def _deciding(title: str, find: Callable[[Path], Decision]) -> Callable[[Asked], Any]:
+def _deciding(find: Callable[[Path], Decision]) -> Callable[[Asked], Any]:
     async def answer(asked: Asked) -> Response:
         def send() -> Change:
-            decision = find(asked.directory)
-            decide(asked.directory, decision, by=asked.token.name)
-            number = decision.change.number if decision.step is Step.PROMOTE else None
-            return Change(title=title, goals=decision.goals, number=number)
+            decision, number = find(asked.directory), asked.values["number"]
+            if number not in {None, decision.change.number}:
+                raise ConflictError(
+                    f"configuration {decision.change.number} is on trial, not {number}; nothing was done"
+                )
+            return decide(asked.directory, decision, by=asked.token.name)
 
         return await _done(asked, send)
 
@@ -314,6 +318,29 @@ def _canary(value: Any) -> str:
     return str(typed_canary(str(value)))
 
 
+def _digest(value: Any) -> str:
+    # An empty variable in a script must not confirm every plan.
+    if not (digest := text(value)):
+        raise ValueError("it is empty; GET /v1/plan has the digest of a plan")
+    return digest
+
+
+_DIGEST = Parameter(
+    name="digest",
+    description="The digest from /v1/plan. If the plan has changed since, the answer is 409. Default: any plan.",
+    schema={"type": "string", "minLength": 1},
+    read=_digest,
+    default="",
+)
+_NUMBER = Parameter(
+    name="number",
+    description="A number from /v1/history. Default: the last good configuration before the current one.",
+    schema={"type": "integer", "minimum": 1},
+    read=_number,
+)
+_DECIDED = replace(
+    _NUMBER, description="The configuration that is meant. If another is on trial, the answer is 409. Default: any."
+)
 _WAIT = Parameter(
     name="wait",
     description="Wait up to this many seconds for the change to finish. Default: 0, which answers at once.",
@@ -417,7 +444,17 @@ OPERATIONS = (
         path="/v1/plan",
         summary="What the configuration files would change in the running cluster.",
         answer=plan,
-        parameters=(_HOSTS,),
+        parameters=(
+            _HOSTS,
+            Parameter(
+                name="rollback",
+                description="Return the plan of /v1/rollback, and not that of the files.",
+                schema={"type": "boolean"},
+                read=truth,
+                default=False,
+            ),
+            _NUMBER,
+        ),
         schema="plan",
     ),
     _changing(
@@ -433,23 +470,21 @@ OPERATIONS = (
             default="",
         ),
         _HOSTS,
+        _DIGEST,
     ),
     _changing(
         "/v1/rollback",
         "Roll back to a previous configuration.",
         rollback,
-        Parameter(
-            name="number",
-            description="A number from /v1/history. Default: the last good configuration before the current one.",
-            schema={"type": "integer", "minimum": 1},
-            read=_number,
-        ),
+        _NUMBER,
         _HOSTS,
+        _DIGEST,
     ),
-    _changing("/v1/promote", "Give the canaries' configuration to all members.", _deciding("promote", to_promote)),
+    _changing("/v1/promote", "Give the canaries' configuration to all members.", _deciding(to_promote), _DECIDED),
     _changing(
         "/v1/abort",
         "Abort the trial of a configuration, and roll back to the last good one.",
-        _deciding("abort", to_abort),
+        _deciding(to_abort),
+        _DECIDED,
     ),
 )

@@ -2,41 +2,26 @@
 
 from __future__ import annotations
 
-import sys
-import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 import click
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
-from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest, ReloadReply, ReloadRequest
 from quaestor_actors.adapters.machine.user_name import user_name
 from quaestor_actors.adapters.records import kept_secrets, runtime_directory
 from quaestor_actors.adapters.records.launchers import BALANCER_ALONE
-from quaestor_actors.cli.acting.rounds import Round, begin
-from quaestor_actors.cli.acting.trial import wait_for_launcher
+from quaestor_actors.cli.acting.rounds import RefusedError, Round, begin
 from quaestor_actors.cli.asking.configuration import Reader, Reading, as_launched, read_cluster, read_load_balancer
-from quaestor_actors.cli.asking.hosts import ask_root, fetch_here_in, running_cluster
+from quaestor_actors.cli.asking.hosts import fetch_here_in, running_cluster
 from quaestor_actors.cli.commands.control import wait_options
-from quaestor_actors.cli.commands.host_by_host import carry_out
-from quaestor_actors.cli.commands.scale import print_change
-from quaestor_actors.cli.drawing.changes import change_lines
-from quaestor_actors.cli.drawing.plan import unchanged, under_way
-from quaestor_actors.cli.exit_codes import ExitCode
-from quaestor_actors.cli.goals.following import Order, follow
-from quaestor_actors.cli.goals.goals import Goal, goals_of_plan
+from quaestor_actors.cli.commands.host_by_host import Options, carry_out
 from quaestor_actors.cli.options import carry_option, cluster_option, hosts_option
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.operator.change import Canary, typed_canary
-from quaestor_actors.core.operator.history import Result
-from quaestor_actors.core.operator.plan import summed_up
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.system.network.running_clusters import launch_command
-
-TIMEOUT_S = 300.0
 
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation. Required without a terminal.")
 
@@ -49,8 +34,21 @@ def _canary(_context: click.Context, _parameter: click.Parameter, value: str | N
         raise click.BadParameter(str(error)) from error
 
 
+def _digest(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str:
+    """Return the digest that the option names. An empty variable in a script must not confirm every plan."""
+    if value == "":
+        raise click.BadParameter("it is empty; `quaestor plan -o json` has the digest of a plan")
+    return value or ""
+
+
 @click.command()
 @yes_option
+@click.option(
+    "--digest",
+    metavar="D",
+    callback=_digest,
+    help="Confirm the plan with this digest, from `quaestor plan`. Exit with 5 if the plan has changed since.",
+)
 @click.option(
     "--canary",
     metavar="N|N%",
@@ -65,6 +63,7 @@ def apply(
     name: str | None,
     *,
     yes: bool,
+    digest: str,
     canary: Canary | None,
     hosts: str | None,
     carry: bool,
@@ -74,8 +73,8 @@ def apply(
     """Make the running cluster read its configuration files again, and wait until they are in force.
 
     If the files have errors, the command reports them and changes nothing. Otherwise it shows the changes, as `quaestor
-    plan` does, and asks for confirmation. Then it waits until every changed member runs as configured. The default
-    timeout is 300 seconds.
+    plan` does, and asks for confirmation. If the plan changes meanwhile, it asks again. Then it waits until the change
+    is complete and the members serve. The default timeout is 300 seconds.
 
     By default, the cluster rolls back to the last good configuration if the first new process fails. The command then
     exits with 1.
@@ -85,102 +84,39 @@ def apply(
     Example: quaestor apply --yes
     """
     directory = running_cluster(name)
+    options = Options(verb="apply", yes=yes, no_wait=no_wait, timeout_s=timeout_s, digest=digest)
     if hosts is not None or carry:
         if canary is not None or no_wait:
             raise click.UsageError("--hosts waits for each host before the next one: leave out --canary and --no-wait")
-        this = round_of(directory, hosts, TIMEOUT_S if timeout_s is None else timeout_s, carry=carry)
-        carry_out(this, None if yes else confirm)
+        carry_out(round_of(directory, hosts, carry=carry), options)
         return
-    change_to(
-        read_for(directory),
-        directory,
-        lambda request_id: ReloadRequest(request_id=request_id, by=user_name(), canary=canary),
-        Waiting(title="apply", yes=yes, no_wait=no_wait, timeout_s=timeout_s, canary=canary),
-    )
+    change_here(directory, ConfigurationRequest(request_id="", by=user_name(), canary=str(canary or "")), options)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Waiting:
-    """How a change is carried out."""
+def change_here(
+    directory: Path, request: ConfigurationRequest, options: Options, *, former: Configuration | None = None
+) -> None:
+    """Change the configuration of this host alone.
 
-    title: str
-    """The verb."""
-    yes: bool
-    """Do not ask."""
-    no_wait: bool
-    timeout_s: float | None
-    canary: Canary | None = None
-    """How many members of each agent change; None: all."""
-
-
-def change_to(reading: Reading, directory: Path, request: Callable[[str], ReloadRequest], waiting: Waiting) -> None:
-    """Show what a configuration will change in the running cluster, ask whether to go on, and wait until that is done.
+    The launcher reads the configuration, and answers with a text. So the command reads it too, for its warnings, and
+    for errors with their own exit code.
 
     Args:
-        reading: the configuration.
         directory: the cluster's runtime folder.
-        request: makes the request to the launcher from its id.
-        waiting: the options of the verb.
-
-    Raises:
-        ConflictError: the cluster cannot make this change while it runs.
-        click.exceptions.Exit: the user does not want it.
+        request: to the launcher.
+        options: of the command.
+        former: the configuration of the history that the request names; None: it is about the files.
     """
+    read = partial(read_for, directory, former=former)
+    reading = read()
     for remark in reading.remarks:
         click.echo(remark, err=True)
-    reply = ask_root(directory, lambda request_id: PlanRequest(request_id=request_id, spec=reading.spec), PlanReply)
-    if reply.plan.refusal is not None:
-        raise reading.lacking or ConflictError(reply.plan.refusal)
-    before = fetch_here_in(directory).tree
-    goals = goals_of_plan(reply.plan, reading.spec, before)
-    for action in summed_up(reply.plan.actions):
-        click.echo(str(action))
-    if not reply.plan.actions:
-        remark = unchanged(str(reading.files[0]), under_way(before))
-        for line in (remark, *change_lines(before.change, before.agents, time.time())):
-            click.echo(line, err=True)
-    elif not waiting.yes:
-        confirm()
-    # Changes that concern only other hosts need no action here, but the files are still new.
-    result = None if before.change is None else before.change.result
-    is_new = bool(reply.plan.actions) or reading.spec.digest != before.configuration or result == Result.PAUSED
-    # The cluster may have taken saved files already. Then their trial can still be limited.
-    is_asked = is_new or (result == Result.TRIAL and waiting.canary is not None)
-    if is_asked:
-        ask_root(directory, request, ReloadReply)
-        wait_for_launcher(directory, lambda tree: tree.reloads != before.reloads)
-    if waiting.no_wait or not (goals or is_asked):
-        return
-    if waiting.canary is not None:
-        # The agents choose the members. The verdict says that these serve.
-        goals = ()
-    # If the command brings no other configuration, the verdict on the present one counts.
-    last = None if before.change is None else before.change.number if is_new else before.change.number - 1
-    follow_change(waiting.title, directory, goals, waiting.timeout_s, verdict_after=last)
-
-
-def follow_change(
-    title: str, directory: Path, goals: tuple[Goal, ...], timeout_s: float | None, *, verdict_after: int | None = None
-) -> None:
-    """Wait until members have reached their goals, and the cluster has judged a configuration.
-
-    Args:
-        title: the verb.
-        directory: the cluster's runtime folder.
-        goals: of the members that change.
-        timeout_s: None: the default of these verbs.
-        verdict_after: as in `Order`.
-    """
-    follow(
-        Order(
-            title=title,
-            cluster=directory.name,
-            goals=goals,
-            timeout_s=TIMEOUT_S if timeout_s is None else timeout_s,
-            reached=print_change,
-            verdict_after=verdict_after,
-        )
-    )
+    has_history = fetch_here_in(directory).tree.change is not None
+    this = Round(directory=directory, request=request, read=None if has_history else lambda: read().spec)
+    try:
+        carry_out(this, options, file=str(reading.files[0]))
+    except RefusedError as error:
+        raise read().lacking or error from None
 
 
 def read_for(directory: Path, *, former: Configuration | None = None) -> Reading:
@@ -215,29 +151,15 @@ def read_for(directory: Path, *, former: Configuration | None = None) -> Reading
     return Reader(partial(as_launched, read), file.parent).result(may_lack=True)
 
 
-def round_of(directory: Path, hosts: str | None, timeout_s: float = TIMEOUT_S, *, carry: bool) -> Round:
+def round_of(directory: Path, hosts: str | None, *, carry: bool) -> Round:
     """Return a round of the hosts that an operator has named; with `carry` the files of this host go along."""
     if hosts is None:
         raise click.UsageError("--carry needs --hosts: say --hosts all, or name some")
     files = _carried(read_for(directory).configuration) if carry else ()
-    return begin(directory, hosts, ConfigurationRequest(request_id="", by=user_name(), files=files), timeout_s)
+    return begin(directory, hosts, ConfigurationRequest(request_id="", by=user_name(), files=files))
 
 
 def _carried(configuration: Configuration) -> tuple[tuple[str, bytes], ...]:
     """Return the files within the folder of a configuration, by their paths there. Its `envFile`s stay on this host."""
     within = ((name, path) for name, path in configuration.by_name.items() if name != path)
     return tuple((name, configuration.files[path]) for name, path in within)
-
-
-def confirm() -> None:
-    """Ask whether to go on.
-
-    Raises:
-        UsageError: there is no terminal to ask on.
-        click.exceptions.Exit: the user does not want it.
-    """
-    if not sys.stdin.isatty():
-        raise click.UsageError("there is no terminal to ask for confirmation: add --yes")
-    if not click.confirm("Go on?", err=True):
-        click.echo("nothing was done", err=True)
-        raise click.exceptions.Exit(ExitCode.FAILED)

@@ -14,8 +14,9 @@ from quaestor_actors.cli.asking.hosts import running_cluster
 from quaestor_actors.cli.asking.names import selector_names
 from quaestor_actors.cli.drawing.text import printable, words
 from quaestor_actors.cli.exit_codes import ExitCode
-from quaestor_actors.cli.goals.following import TIMEOUT_S, Order, follow
+from quaestor_actors.cli.goals.following import TIMEOUT_S, follow
 from quaestor_actors.cli.goals.goals import GoalState
+from quaestor_actors.cli.goals.outcome import Change
 from quaestor_actors.cli.options import Seconds, cluster_option
 from quaestor_actors.errors import ConflictError, NotRunningError
 
@@ -54,7 +55,7 @@ def _command(
             click.echo(f"{verb} {goal.name}: requested")
     elif commanded.goals:
         title = f"{verb} {' '.join(selectors)}"
-        follow(Order(title=title, cluster=directory.name, goals=commanded.goals, timeout_s=timeout_s, reached=reached))
+        follow(Change(title=title, goals=commanded.goals), directory.name, timeout_s, reached)
     if commanded.has_failed:
         raise click.exceptions.Exit(ExitCode.FAILED)
 

@@ -1,99 +1,153 @@
-"""Taking a new configuration from host to host, until all have it or one has failed."""
+"""Showing the plan of a new configuration, asking for confirmation, and changing one host after the other."""
 
 from __future__ import annotations
 
-import contextlib
+import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
+from dataclasses import dataclass
 
 import click
 
-from quaestor_actors.cli.acting.rounds import Round, change_host, plans_of, verdict
+from quaestor_actors.cli.acting.rounds import OutdatedPlanError, Round, change_host, check_digest, plans_of
 from quaestor_actors.cli.advice import quaestor
-from quaestor_actors.cli.asking.hosts import ask_status
-from quaestor_actors.cli.drawing.changes import how_far, settling
-from quaestor_actors.cli.drawing.plan import located
-from quaestor_actors.cli.drawing.progress import Progress
+from quaestor_actors.cli.asking.hosts import THIS_HOST, fetch_here_in
+from quaestor_actors.cli.commands.scale import print_change
+from quaestor_actors.cli.drawing.changes import change_lines
+from quaestor_actors.cli.drawing.plan import list_steps, located, unchanged, under_way
 from quaestor_actors.cli.exit_codes import ExitCode
-from quaestor_actors.cli.goals.following import POLL_S, progress_on_stderr
-from quaestor_actors.core.hosts.turns import next_host
-from quaestor_actors.core.operator.plan import summed_up
-from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.cli.goals.following import follow
+from quaestor_actors.cli.goals.outcome import Change
+from quaestor_actors.core.operator.plan import Plan, summed_up
+from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
+
+TIMEOUT_S = 300.0
 
 
-def carry_out(this: Round, confirm: Callable[[], None] | None) -> None:
-    """Show what will change on the hosts, and change one after the other.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """What the user has said about a change."""
+
+    verb: str
+    yes: bool
+    """Do not ask."""
+    no_wait: bool = False
+    timeout_s: float | None = None
+    """For each host; None: the default."""
+    digest: str = ""
+    """That of an earlier plan, which takes the place of the question; empty: there is none."""
+
+
+def carry_out(this: Round, options: Options, *, file: str = "") -> None:
+    """Show what will change on the hosts, ask whether to go on, and change one after the other.
 
     Args:
         this: the round.
-        confirm: asks the user whether to go on, and raises an exception if not; None: do not ask.
+        options: of the command.
+        file: the leading file of the configuration, if the round is about this host alone.
 
     Raises:
-        ConflictError: a host cannot use the configuration; nothing has changed.
+        ConflictError: a host cannot use the configuration, or the plan has changed; nothing was done.
         OperationError: a host has failed, and the ones after it have not changed; or a host was left out.
-        click.exceptions.Exit: the time is over, or Ctrl+C.
+        click.exceptions.Exit: the user does not want it, the time is over, or Ctrl+C.
     """
     for reason in this.left_out:
         click.echo(f"quaestor: left out: {reason}", err=True)
     plans = plans_of(this)
-    for name, plan in plans.items():
-        for action in located(summed_up(plan.actions), name):
-            click.echo(str(action))
-    if confirm is not None and any(plan.actions for plan in plans.values()):
+    if options.digest:
+        try:
+            check_digest(this, plans, options.digest)
+        except OutdatedPlanError as error:
+            raise _refuse(error) from error
+    _show(this, plans, file)
+    if not (options.yes or options.digest) and any(plan.actions for plan in plans.values()):
         confirm()
-    faults: dict[str, str] = {}
-    progress = progress_on_stderr()
-    try:
-        while (host := next_host(this.order, faults)) is not None:
-            faults[host] = _change(this, host, progress)
-    except (KeyboardInterrupt, TimeoutError) as error:
-        progress.clear()
-        where = next(name for name in this.order if name not in faults)
-        why, code = "", ExitCode.INTERRUPTED
-        if isinstance(error, TimeoutError):
-            why, code = f"after {this.timeout_s:g} s ", ExitCode.TIMED_OUT
-        click.echo(f"quaestor: {why}{where} continues the change; {_rest(this.order, faults, where)}", err=True)
-        raise click.exceptions.Exit(code) from None
-    finally:
-        progress.clear()
-    if failed := next((name for name, fault in faults.items() if fault), None):
-        raise OperationError(f"{failed} has failed: {faults[failed]}\n{_rest(this.order, faults, failed)}")
+    if this.order == (THIS_HOST,):
+        change = _begin(this, THIS_HOST, plans[THIS_HOST], options, file)
+        if not options.no_wait:
+            follow_change(change, this.directory.name, options.timeout_s)
+        return
+    for host in this.order:
+        _change_among_others(this, host, plans[host], options)
     if this.left_out:
         raise OperationError("not all hosts have the configuration; name those that were left out when they are back")
 
 
-def _rest(order: tuple[str, ...], faults: Mapping[str, str], present: str) -> str:
+def _show(this: Round, plans: Mapping[str, Plan], file: str) -> None:
+    """Print the actions, and beside them their steps, or that there are none."""
+    notes = []
+    for host, plan in plans.items():
+        for action in located(summed_up(plan.actions), host):
+            click.echo(str(action))
+        notes += list_steps(plan, host)
+    if THIS_HOST in plans and not plans[THIS_HOST].actions:
+        tree = fetch_here_in(this.directory).tree
+        notes = [unchanged(file, under_way(tree)), *change_lines(tree.change, tree.agents, time.time())]
+    for line in notes:
+        click.echo(line, err=True)
+
+
+def _begin(this: Round, host: str, plan: Plan, options: Options, file: str = "") -> Change:
+    """Have one host begin the confirmed change. On a terminal, a changed plan is shown and confirmed anew."""
+    while True:
+        try:
+            return change_host(this, host, plan, options.verb)
+        except OutdatedPlanError as error:
+            if options.digest or not sys.stdin.isatty():
+                raise _refuse(error) from error
+            click.echo(f"quaestor: {error}", err=True)
+            plan = error.plans[host]
+        _show(this, {host: plan}, file)
+        confirm()
+
+
+def _refuse(error: OutdatedPlanError) -> ConflictError:
+    return ConflictError(f"{error}; it was not run, and `{quaestor('plan')}` shows the present one")
+
+
+def _change_among_others(this: Round, host: str, plan: Plan, options: Options) -> None:
+    """Change one of several hosts, and wait for the result. Unless that is good, say where the others stand."""
+    rest = _describe_others(this.order, host)
+    try:
+        change = _begin(this, host, plan, options)
+        follow(change, this.directory.name, TIMEOUT_S if options.timeout_s is None else options.timeout_s)
+    except (click.exceptions.Exit, click.Abort, KeyboardInterrupt):
+        click.echo(f"quaestor: {rest}", err=True)
+        raise
+    except ConflictError as error:
+        # Exit code 5 says that nothing has changed.
+        kind = ConflictError if host == this.order[0] else OperationError
+        raise kind(f"{options.verb} on {host} has failed: {error}\n{rest}") from error
+    except (NotRunningError, OperationError) as error:
+        raise type(error)(f"{error}\n{rest}") from error
+    if change.configuration is not None:
+        click.echo(f"{host}: configuration {change.configuration.number} is in force")
+
+
+def _describe_others(order: tuple[str, ...], present: str) -> str:
     """Return, for people, the configurations of the hosts before and after the present one."""
-    changed = [name for name in order if name in faults and name != present]
-    unchanged = [name for name in order if name not in faults and name != present]
-    parts = [f"{', '.join(unchanged)}: not changed"] if unchanged else []
+    changed, later = order[: order.index(present)], order[order.index(present) + 1 :]
+    parts = [f"{', '.join(later)}: not changed"] if later else []
     if changed:
         back = quaestor("rollback", "--hosts", ",".join(changed))
         parts.append(f"{', '.join(changed)}: changed; `{back}` restores the previous configuration")
     return "; ".join(parts) or "there is no other host"
 
 
-def _change(this: Round, host: str, progress: Progress) -> str:
-    """Change one host, and wait for the verdict; return why it has failed, or nothing.
+def follow_change(change: Change, cluster: str, timeout_s: float | None) -> None:
+    """Wait for a change of this host's configuration, and print each member that is done; None: the default time."""
+    follow(change, cluster, TIMEOUT_S if timeout_s is None else timeout_s, print_change)
+
+
+def confirm() -> None:
+    """Ask whether to go on.
 
     Raises:
-        TimeoutError: there is no verdict in time.
+        UsageError: there is no terminal to ask on.
+        click.exceptions.Exit: the user does not want it.
     """
-    number, refusal = change_host(this, host)
-    if refusal:
-        return refusal
-    deadline = time.monotonic() + this.timeout_s
-    while (left_s := deadline - time.monotonic()) > 0:
-        # The roots may be replaced meanwhile.
-        with contextlib.suppress(NotRunningError):
-            view = ask_status(this.directory)[host]
-            if (fault := verdict(view, number)) is not None:
-                progress.clear()
-                if not fault:
-                    click.echo(f"{host}: configuration {number} is in force")
-                return fault
-            agents = view.tree.agents if view.is_current and view.tree is not None else ()
-            doing = how_far(agents) or view.reason or "on trial"
-            progress.show(f"{host}: {doing}", left_s=left_s, next_step=settling(agents, time.time()))
-        time.sleep(min(POLL_S, left_s))
-    raise TimeoutError
+    if not sys.stdin.isatty():
+        raise click.UsageError("there is no terminal to ask for confirmation: add --yes")
+    if not click.confirm("Go on?", err=True):
+        click.echo("nothing was done", err=True)
+        raise click.exceptions.Exit(ExitCode.FAILED)

@@ -5,15 +5,13 @@ from __future__ import annotations
 import click
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
-from quaestor_actors.actors.messages.launcher import Step
-from quaestor_actors.actors.messages.operator import ReloadRequest
 from quaestor_actors.adapters.machine.user_name import user_name
 from quaestor_actors.cli.acting.rounds import begin
 from quaestor_actors.cli.asking.history import changed_since, entry_before, entry_of, history_of
 from quaestor_actors.cli.asking.hosts import running_cluster
-from quaestor_actors.cli.commands.apply import TIMEOUT_S, Waiting, change_to, confirm, read_for, yes_option
+from quaestor_actors.cli.commands.apply import change_here, yes_option
 from quaestor_actors.cli.commands.control import wait_options
-from quaestor_actors.cli.commands.host_by_host import carry_out
+from quaestor_actors.cli.commands.host_by_host import Options, carry_out
 from quaestor_actors.cli.options import cluster_option, hosts_option
 
 
@@ -36,24 +34,18 @@ def rollback(
     Example: quaestor rollback 7
     """
     directory = running_cluster(name)
+    options = Options(verb="rollback", yes=yes, no_wait=no_wait, timeout_s=timeout_s)
     if hosts is not None:
         if number is not None or no_wait:
             raise click.UsageError("--hosts takes one host after the other: leave out NUMBER and --no-wait")
         request = ConfigurationRequest(request_id="", by=user_name(), goes_back=True)
-        this = begin(directory, hosts, request, TIMEOUT_S if timeout_s is None else timeout_s)
-        carry_out(this, None if yes else confirm)
+        carry_out(begin(directory, hosts, request), options)
         return
     _, past = history_of(directory.name)
     entry = entry_before(past) if number is None else entry_of(past, number)
     click.echo(f"configuration {entry.number}, {entry.how} by {entry.by}", err=True)
-    change_to(
-        read_for(directory, former=entry.configuration),
-        directory,
-        lambda request_id: ReloadRequest(
-            request_id=request_id, step=Step.ROLL_BACK, by=user_name(), entry=entry.number
-        ),
-        Waiting(title="rollback", yes=yes, no_wait=no_wait, timeout_s=timeout_s),
-    )
+    request = ConfigurationRequest(request_id="", by=user_name(), entry=entry.number)
+    change_here(directory, request, options, former=entry.configuration)
     if changed := changed_since(entry.configuration):
         click.echo(
             f"still others: {', '.join(changed)}; the next `apply` or change of a file reads them: "

@@ -13,8 +13,9 @@ from quaestor_actors.cli.asking.names import agent_names
 from quaestor_actors.cli.commands.control import wait_options
 from quaestor_actors.cli.drawing.text import words
 from quaestor_actors.cli.exit_codes import ExitCode
-from quaestor_actors.cli.goals.following import TIMEOUT_S, Order, follow
+from quaestor_actors.cli.goals.following import TIMEOUT_S, follow
 from quaestor_actors.cli.goals.goals import GoalState, WantedState
+from quaestor_actors.cli.goals.outcome import Change
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.core.hosts.selector import on_host
 
@@ -63,12 +64,13 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
         return
     limit_s = TIMEOUT_S if timeout_s is None else timeout_s
     title = f"scale {scaled.agent} {count}"
-    follow(Order(title=title, cluster=directory.name, goals=scaled.goals, timeout_s=limit_s, reached=print_change))
+    follow(Change(title=title, goals=scaled.goals), directory.name, limit_s, print_change)
 
 
 def print_change(state: GoalState) -> None:
     """Print what has become of a member that a plan names."""
     verb = {WantedState.GONE: "stop", WantedState.RESTARTED: "replace"}.get(state.goal.outcome, "start")
+    verb = "stop" if state.state == "not there" else verb
     click.echo(f"{verb} {state.goal.name}: {'gone' if verb == 'stop' else words(state.state)}")
 
 

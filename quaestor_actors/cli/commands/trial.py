@@ -7,8 +7,9 @@ import click
 from quaestor_actors.adapters.machine.user_name import user_name
 from quaestor_actors.cli.acting.trial import decide, to_abort, to_promote
 from quaestor_actors.cli.asking.hosts import running_cluster
-from quaestor_actors.cli.commands.apply import confirm, follow_change, yes_option
+from quaestor_actors.cli.commands.apply import yes_option
 from quaestor_actors.cli.commands.control import wait_options
+from quaestor_actors.cli.commands.host_by_host import confirm, follow_change
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.core.hosts.selector import named
 
@@ -33,9 +34,9 @@ def promote(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | No
     change = decision.change
     whom = named(decision.concerned) if decision.concerned else "no further member"
     click.echo(f"configuration {change.number} replaces {change.former} for {whom}")
-    decide(directory, decision, by=user_name(), confirm=None if yes else confirm)
+    begun = decide(directory, decision, by=user_name(), confirm=None if yes else confirm)
     if not no_wait:
-        follow_change("promote", directory, decision.goals, timeout_s, verdict_after=change.number - 1)
+        follow_change(begun, directory.name, timeout_s)
 
 
 @click.command()
@@ -57,6 +58,6 @@ def abort(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | None
     change = decision.change
     whom = named(decision.concerned) if decision.concerned else "no member, as none has taken it on yet"
     click.echo(f"configuration {change.former} replaces {change.number} for {whom}")
-    decide(directory, decision, by=user_name(), confirm=None if yes else confirm)
+    begun = decide(directory, decision, by=user_name(), confirm=None if yes else confirm)
     if not no_wait:
-        follow_change("abort", directory, decision.goals, timeout_s)
+        follow_change(begun, directory.name, timeout_s)

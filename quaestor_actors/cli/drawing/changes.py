@@ -41,6 +41,8 @@ def change_lines(
     if change is not None and change.result == "paused":
         back = f"{there}`{quaestor('abort')}` brings back {change.former}"
         return [f"{change.differs}; correct the files, or {back}", *refusal_lines(refused)]
+    if change is not None and change.step and not change.differs:
+        return [f"configuration {change.number}: {change.step}", *refusal_lines(refused)]
     if refused or change is None or not change.differs:
         return refusal_lines(refused)
     return [f"{change.differs}; {there}`{quaestor('apply')}` tries the files as they are"]
@@ -58,7 +60,7 @@ def refusal_lines(refused: Sequence[str]) -> list[str]:
 def _trial(change: ConfigurationView, agents: Sequence[AgentView], now: float, there: str) -> str:
     """Return how far a trial is."""
     what = "is a canary" if change.canary else "is on trial"
-    facts = "; ".join(filter(None, (how_far(agents), settling(agents, now))))
+    facts = "; ".join(filter(None, (change.step, how_far(agents), settling(agents, now))))
     begun = f"configuration {change.number} {what} for {age(now - change.at)}{f': {facts}' if facts else ''}"
     if not change.canary:
         return begun

@@ -12,6 +12,7 @@ from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION, Column, ShownLis
 from quaestor_actors.cli.drawing.status import members_in_order
 from quaestor_actors.cli.drawing.text import printable, words
 from quaestor_actors.core.hosts.selector import on_host
+from quaestor_actors.core.operator.confirmation import digest_plan, join_digests
 from quaestor_actors.core.operator.plan import Action, Plan, summed_up
 
 _COLUMNS: tuple[Column[Action], ...] = (
@@ -68,13 +69,18 @@ def plan_listing(
     """
     rows = located((*plan.actions, *doing), host)
     place = {"host": host} if host else {}
+    notes = list_steps(plan, host) if plan.actions else [unchanged(file, doing)]
+    if plan.actions and not host:
+        notes.append(f"digest: {digest_plan(plan)}")
     return ShownList(
         columns=_COLUMNS,
         rows=rows,
         document={
             "schemaVersion": SCHEMA_VERSION,
             "cluster": cluster,
-            "actions": [{**_document(action), **place, "changes": _changes(action)} for action in plan.actions],
+            "actions": [{**_document(action), **place, **_details(action)} for action in plan.actions],
+            "steps": [{"step": number, "text": text, **place} for number, text in enumerate(plan.steps, 1)],
+            "digest": digest_plan(plan),
             "under_way": [_document(action) for action in doing],
         },
         # Lines without a header: scripts and people rely on this form.
@@ -83,7 +89,7 @@ def plan_listing(
             for action in located((*summed_up(plan.actions), *summed_up(doing)), host)
             for line in _lines(str(action), width)
         ),
-        notes=(*remarks, *(() if plan.actions else (unchanged(file, doing),))),
+        notes=(*remarks, *notes),
     )
 
 
@@ -91,13 +97,24 @@ def listing_of_hosts(plans: Mapping[str, Plan], *, cluster: str, width: int | No
     """Return the plans of several hosts as one list; the arguments are those of `plan_listing`."""
     each = [plan_listing(plan, cluster=cluster, file=host, width=width, host=host) for host, plan in plans.items()]
     documents = [document_of(one) for one in each]
+    digest = join_digests(plans.values())
+    has_actions = any(plan.actions for plan in plans.values())
     return replace(
         each[0],
         rows=tuple(row for one in each for row in one.rows),
-        document={**documents[0], "actions": [action for one in documents for action in one["actions"]]},
+        document={
+            **documents[0],
+            **{name: [entry for one in documents for entry in one[name]] for name in ("actions", "steps")},
+            "digest": digest,
+        },
         drawing=tuple(line for one in each for line in one.drawing or ()),
-        notes=tuple(note for one in each for note in one.notes),
+        notes=(*(note for one in each for note in one.notes), *((f"digest: {digest}",) if has_actions else ())),
     )
+
+
+def list_steps(plan: Plan, host: str = "") -> list[str]:
+    """Return a line for each step of a plan, in their order."""
+    return [f"step {number}{f' on {host}' if host else ''}: {text}" for number, text in enumerate(plan.steps, 1)]
 
 
 def located(actions: Iterable[Action], host: str) -> tuple[Action, ...]:
@@ -122,5 +139,10 @@ def _document(action: Action) -> dict[str, Any]:
     return {"action": action.verb, "subject": action.subject, "reason": action.detail}
 
 
-def _changes(action: Action) -> list[dict[str, Any]]:
-    return [{"key": key, "before": before, "after": after} for key, before, after in action.changes]
+def _details(action: Action) -> dict[str, Any]:
+    return {
+        "changes": [{"key": key, "before": before, "after": after} for key, before, after in action.changes],
+        "step": action.step,
+        "effect": action.effect,
+        "has_gap": action.has_gap,
+    }

@@ -14,17 +14,9 @@ from quaestor_actors.cli.drawing.text import printable, words
 from quaestor_actors.core.hosts.selector import on_host
 from quaestor_actors.core.job.record import Outcome
 from quaestor_actors.core.job.words import summary
-from quaestor_actors.core.operator.history import Result
 
 if TYPE_CHECKING:
-    from quaestor_actors.actors.messages.view import (
-        AgentView,
-        ConfigurationView,
-        HostView,
-        JobView,
-        MemberView,
-        TreeView,
-    )
+    from quaestor_actors.actors.messages.view import AgentView, HostView, JobView, MemberView, TreeView
     from quaestor_actors.core.operator.plan import Action, Plan
     from quaestor_actors.core.spec import ClusterSpec
 
@@ -60,7 +52,7 @@ class Goal:
     rolling_before: int | None = None
     """For a rolling restart: how many rolling restarts the agent had had before."""
     is_settled: bool = False
-    """Its agent has carried out the whole change. A member that has kept its process had the right one already."""
+    """The change has its verdict. Only the present state counts, as a member may have had the right process."""
     last_run: int = 0
     """Of a job: the number of its last run before the command."""
 
@@ -167,19 +159,6 @@ def _outcomes_of_action(action: Action, spec: ClusterSpec, tree: TreeView) -> di
     return {name: outcome for agent in spec.agents if agent.agent_type == action.subject for name in agent.members}
 
 
-def after_verdict(goals: tuple[Goal, ...], change: ConfigurationView | None, number: int) -> tuple[Goal, ...]:
-    """Return the goals of a configuration as they are by now: a good one has been carried out by all agents.
-
-    Args:
-        goals: of its members.
-        change: the last configuration of their host; None: the cluster has no files.
-        number: its number, or the lowest that it can have.
-    """
-    if change is None or change.number < number or change.result != Result.GOOD:
-        return goals
-    return tuple(replace(goal, is_settled=True) for goal in goals)
-
-
 def check(hosts: Iterable[HostView], goals: Sequence[Goal]) -> list[GoalState]:
     """Return for each goal whether it has been reached. All goals on a host that does not answer are open.
 
@@ -221,9 +200,10 @@ def _state_of(goal: Goal, member: MemberView | None, agent: AgentView | None) ->
         return _state_without_member(goal, agent)
     if member.state == UNKNOWN:
         return GoalState(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN, reason=member.reason)
-    if member.job is not None and goal.outcome is not WantedState.GONE:
+    if member.job is not None and goal.outcome is not WantedState.GONE and not goal.is_settled:
         return _state_of_job(goal, member, member.job)
-    progress = _progress(goal, member, agent)
+    is_final = goal.is_settled and goal.outcome is not WantedState.GONE
+    progress = _judge_settled(goal, member, agent) if is_final else _progress(goal, member, agent)
     return GoalState(goal=goal, progress=progress, state=counted_state(member), reason=member.reason)
 
 
@@ -246,7 +226,9 @@ def _state_of_job(goal: Goal, member: MemberView, job: JobView) -> GoalState:
 
 def _state_without_member(goal: Goal, agent: AgentView | None) -> GoalState:
     """Return the state of a goal whose member is missing: it is not there yet, or no longer."""
-    if goal.outcome in {WantedState.STOPPED, WantedState.GONE}:
+    # A member that a settled change has lost was removed by it, or has moved to another host.
+    is_removed = goal.is_settled and goal.state is not None
+    if goal.outcome in {WantedState.STOPPED, WantedState.GONE} or is_removed:
         return GoalState(goal=goal, progress=GoalProgress.REACHED, state="not there")
     # An agent that runs has reported all its members; before that, one may be missing here. A rolling restart has no
     # time limit, so it must not wait for a member that never comes back.
@@ -276,8 +258,7 @@ def _progress(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalPr
         case WantedState.SERVING:
             is_reached = member.state == "serving" or (member.completed and has_changed)
         case WantedState.RESTARTED:
-            has_right_process = goal.is_settled and agent is not None and member.member not in agent.to_replace
-            is_reached = (member.state in UP or member.completed) and (has_new_process or has_right_process)
+            is_reached = (member.state in UP or member.completed) and has_new_process
         case WantedState.REPLACED:
             is_pending = agent is None or member.member in agent.to_replace
             # A member that was stopped by hand stays stopped.
@@ -291,6 +272,29 @@ def _progress(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalPr
         # Its job has ended since the command, which starts it again.
         return GoalProgress.OPEN
     return GoalProgress.FAILED if member.state in AT_REST and has_changed else GoalProgress.OPEN
+
+
+def _judge_settled(goal: Goal, member: MemberView, agent: AgentView | None) -> GoalProgress:
+    """Return whether a member runs as configured, now that the change has its verdict."""
+    # An agent that is no longer configured is not listed.
+    if agent is None or member.member in agent.to_replace:
+        return GoalProgress.OPEN
+    if agent.affected and member.incarnation <= goal.incarnation:
+        # The agent has not got the verdict yet, so it may still replace the member.
+        return GoalProgress.OPEN
+    if member.job is not None or member.completed:
+        return GoalProgress.REACHED
+    match member.state:
+        case "stopped":
+            # Its restart type leaves it stopped after a crash. Otherwise an operator has stopped it.
+            has_crashed = member.failed_at is not None and member.failed_at >= member.since
+            return GoalProgress.FAILED if has_crashed else GoalProgress.REACHED
+        case "failed" | "backing_off":
+            return GoalProgress.FAILED
+        case _:
+            # A member in a crash loop serves between its crashes.
+            is_stable = member.failures <= 1 or goal.outcome is WantedState.RESTARTED
+            return GoalProgress.REACHED if member.state in UP and is_stable else GoalProgress.OPEN
 
 
 def blockers(hosts: Iterable[HostView], states: Sequence[GoalState], now: float) -> list[Blocker]:

@@ -81,15 +81,17 @@ export function ask(title, body, ...buttons) {
  * @param {string} title The change, for people: `Restart Worker/2`.
  * @param {string} path
  * @param {Record<string, unknown>} values
+ * @param {(reason: string) => unknown} [askAgain] Called in place of a notice, if the confirmed plan has changed.
  */
-export async function send(title, path, values) {
+export async function send(title, path, values, askAgain) {
   try {
     const { progress, remarks = [] } = await post(path, values);
     notify([`${title}: ${progress === "reached" ? "done" : "under way"}`, ...remarks].join("; "), remarks.length > 0);
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     const doubt = error.status ? "" : "; look whether the cluster has got it before you try again";
-    notify(`${title}: ${error.message}${doubt}`, true);
+    if (error.isOutdated && askAgain) await askAgain(error.message);
+    else notify(`${title}: ${error.message}${doubt}`, true);
   }
 }
 

@@ -9,10 +9,12 @@ export class ApiError extends Error {
   /**
    * @param {number} status
    * @param {string} message
+   * @param {boolean} isOutdated Whether the request had the digest of a plan that has changed.
    */
-  constructor(status, message) {
+  constructor(status, message, isOutdated = false) {
     super(message);
     this.status = status;
+    this.isOutdated = isOutdated;
   }
 }
 
@@ -50,7 +52,8 @@ async function send(path, options) {
   if (answer.ok) return answer;
   // The error page of a proxy is no JSON.
   const document = await answer.json().catch(() => ({}));
-  throw new ApiError(answer.status, document.error ?? `the API answers with the code ${answer.status}`);
+  const message = document.error ?? `the API answers with the code ${answer.status}`;
+  throw new ApiError(answer.status, message, document.is_outdated);
 }
 
 /**

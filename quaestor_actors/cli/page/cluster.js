@@ -10,8 +10,8 @@ import { byName, now, setClock } from "./text.js";
  * @typedef {{service: string, address: string, member: string, standing: string, reason: string, load: number | null,
  *   requests: number | null, capacity: number | null, requests_per_s: number | null, weight: number | null}} Location
  * @typedef {{number: number, result: string, reason: string, at: string, by: string, how: string,
- *   former: number | null, canary: string, differs: string, agents: string[], affected: number, changed: number,
- *   settles_at: string | null}} Change
+ *   former: number | null, canary: string, differs: string, step: string, agents: string[], affected: number,
+ *   changed: number, settles_at: string | null}} Change
  * @typedef {{name: string, state: string, is_current: boolean, is_measured: boolean, cpu_percent: number | null,
  *   memory_percent: number | null, change: Change | null}} Host
  * @typedef {{severity: "error" | "warning" | "note", title: string, why: string, remedy: string, members: string[],

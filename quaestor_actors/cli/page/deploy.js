@@ -1,6 +1,6 @@
 // The configuration: a deploy while it happens, the next one, and the ways back.
 
-import { actionButton, answerButton, ask, confirmAndSend, notify, send } from "./actions.js";
+import { actionButton, answerButton, ask, notify, send } from "./actions.js";
 import { get } from "./api.js";
 import { cluster, mayOperate, mean, membersWhere, usageOf } from "./cluster.js";
 import { byId, h, render } from "./dom.js";
@@ -10,6 +10,9 @@ import { age, clockTime, decimal, now, words } from "./text.js";
 /**
  * @typedef {import("./cluster.js").Change} Change
  * @typedef {{host: string, change: Change}} HostChange
+ * @typedef {{action: string, subject: string, reason: string, step: number, effect: string, host?: string}} Action
+ * @typedef {{actions: Action[], steps: {step: number, text: string, host?: string}[], digest: string,
+ *   remarks?: string[]}} Plan
  */
 
 /** How long the API follows each host, when it changes one after the other. */
@@ -41,20 +44,17 @@ export function showConfiguration() {
     byId("configuration"),
     h("div", { class: "head" }, h("h2", {}, deploys.length ? "Deploy" : "Configuration"), history),
     deploys.map(deploy),
-    own &&
-      !deploys.length &&
-      inForce(
-        own.change,
-        all.filter(({ change }) => change.result === "good" && change.number > 1),
-      ),
+    own && !deploys.length && inForce(own.change),
   );
 }
 
-/**
- * @param {Change} change That of this host.
- * @param {HostChange[]} revertible
- */
-function inForce(change, revertible) {
+/** Return the hosts that can roll back. */
+function revertible() {
+  return changes().filter(({ change }) => change.result === "good" && change.number > 1);
+}
+
+/** @param {Change} change That of this host. */
+function inForce(change) {
   const isTakenBack = change.result === "rolled_back" || change.result === "aborted";
   const origin = `${change.how} by ${change.by}, ${age(change.at)} ago`;
   return h(
@@ -62,11 +62,12 @@ function inForce(change, revertible) {
     { key: "in force", class: "change" },
     h("p", { class: "title" }, `Configuration ${isTakenBack ? change.former : change.number} is in force`),
     h("p", { class: "muted reason" }, change.differs || (isTakenBack ? `${change.number}: ${change.reason}` : origin)),
+    change.step !== "" && h("p", {}, change.step),
     h(
       "p",
       { class: "buttons" },
-      h("button", { type: "button", onclick: review }, "Review changes"),
-      actionButton("Roll back", () => rollBack(revertible), { isUsable: revertible.length > 0 }),
+      h("button", { type: "button", onclick: () => review() }, "Review changes"),
+      actionButton("Roll back", () => rollBack(), { isUsable: revertible().length > 0 }),
     ),
   );
 }
@@ -94,6 +95,7 @@ function deploy(each) {
       { class: "muted reason" },
       change.result === "paused" ? change.reason : `${change.how} by ${change.by}, ${age(change.at)} ago`,
     ),
+    change.step !== "" && h("p", { key: "step" }, change.step),
     h("span", { class: "bar busy", part: change.affected && change.changed / change.affected }),
     h("p", {}, leftS > 0 ? `${progress}; the first must serve for ${leftS} s more` : progress),
     comparison(each),
@@ -157,40 +159,70 @@ function sendIfUnchanged(known, ...request) {
 async function promote(each) {
   const title = `Promote configuration ${each.change.number}`;
   const effect = h("p", {}, "All other members get it, one after the other.");
-  if (await ask(`${title}?`, effect, answerButton("Promote", "yes"))) sendIfUnchanged([each], title, "promote", {});
+  if (await ask(`${title}?`, effect, answerButton("Promote", "yes"))) {
+    sendIfUnchanged([each], title, "promote", { number: each.change.number });
+  }
 }
 
 /** @param {HostChange} each */
 async function goBack(each) {
   const { host, change } = each;
   const title = `Go back to configuration ${change.former}${host && ` on ${host}`}`;
-  const effect = h(
-    "p",
-    {},
-    `Members that have configuration ${change.number} get the previous one. The files stay as they are.`,
-  );
-  if (!(await ask(`${title}?`, effect, answerButton("Go back", "yes")))) return;
+  const effect = `Members that have configuration ${change.number} get the previous one. The files stay as they are.`;
   // `abort` is about the asked host alone.
-  if (host === cluster.host) sendIfUnchanged([each], title, "abort", {});
-  else sendIfUnchanged([each], title, "rollback", { hosts: [host], wait: HOST_WAIT_S });
+  if (host !== cluster.host) await confirmRollback(title, effect, "Go back", { hosts: host });
+  else if (await ask(`${title}?`, h("p", {}, effect), answerButton("Go back", "yes"))) {
+    sendIfUnchanged([each], title, "abort", { number: change.number });
+  }
 }
 
-/** @param {HostChange[]} revertible */
-async function rollBack(revertible) {
+/**
+ * Show the plan of one host's rollback, and send it.
+ * @param {string} title
+ * @param {string} effect
+ * @param {string} verb
+ * @param {Record<string, string>} values
+ * @param {string} refusal Why the last answer has not counted.
+ */
+async function confirmRollback(title, effect, verb, values, refusal = "") {
+  const plan = await read(title, "plan", { ...values, rollback: "true" });
+  if (!plan) return;
+  const body = [showRefusal(refusal), h("p", {}, effect), ...showPlan(plan)];
+  if (!(await ask(`${title}?`, body, answerButton(verb, "yes")))) return;
+  const request = { ...values, digest: plan.digest, wait: values.hosts ? HOST_WAIT_S : 0 };
+  send(title, "rollback", request, (reason) => confirmRollback(title, effect, verb, values, reason));
+}
+
+/** @param {string} refusal Why the last answer has not counted. */
+async function rollBack(refusal = "") {
   // Only the history of a host knows the good configuration before the present one.
   const history = await read("Roll back", "history");
   if (!history) return;
   const former = history.entries.find((/** @type {any} */ each) => each.in_force)?.former;
-  const choices = revertible.map(({ host, change }) => {
+  const planned = await Promise.all(
+    revertible().map(async ({ host, change }) => {
+      /** @type {Plan | undefined} */
+      const plan = await read("Roll back", "plan", { rollback: "true", ...(host ? { hosts: host } : {}) });
+      return plan ? [{ host, change, plan }] : [];
+    }),
+  );
+  const offered = planned.flat();
+  if (!offered.length) return;
+  const choices = offered.flatMap(({ host, change, plan }) => {
     const step = `from configuration ${change.number} to ${(host === cluster.host && former) || "the last good one before it"}`;
     const box = h("input", { type: "checkbox", name: "hosts", value: host, checked: true });
-    return host ? h("label", { class: "choice" }, box, `${host}: ${step}`) : h("p", {}, `The cluster goes ${step}.`);
+    return [
+      host ? h("label", { class: "choice" }, box, `${host}: ${step}`) : h("p", {}, `The cluster goes ${step}.`),
+      ...showPlan(plan),
+    ];
   });
-  const effect = h("p", {}, ROLLBACK);
-  const answer = await ask("Roll back?", [...choices, effect], answerButton("Roll back", "yes"));
-  const hosts = answer?.getAll("hosts") ?? [];
-  if (answer && !cluster.host) sendIfUnchanged(revertible, "Roll back", "rollback", {});
-  else if (hosts.length) sendIfUnchanged(revertible, "Roll back", "rollback", { hosts, wait: HOST_WAIT_S });
+  const body = [showRefusal(refusal), ...choices, h("p", {}, ROLLBACK)];
+  const answer = await ask("Roll back?", body, answerButton("Roll back", "yes"));
+  const chosen = offered.filter(({ host }) => answer && (!host || answer.getAll("hosts").includes(host)));
+  if (!chosen.length) return;
+  const digest = chosen.map(({ plan }) => plan.digest).join(".");
+  const where = cluster.host ? { hosts: chosen.map(({ host }) => host), wait: HOST_WAIT_S } : {};
+  send("Roll back", "rollback", { ...where, digest }, rollBack);
 }
 
 /**
@@ -202,26 +234,44 @@ function read(title, ...request) {
   return get(...request).catch((error) => notify(`${title}: ${error.message}`, true));
 }
 
-async function review() {
+/**
+ * Return the actions of a plan, its steps in their order, and its remarks.
+ * @param {Plan} plan
+ */
+function showPlan({ actions, steps, remarks = [] }) {
+  const items = actions.slice(0, MOST_ACTIONS).map((each) => {
+    const effect = [each.step > 0 && `step ${each.step}`, each.effect].filter(Boolean).join(": ");
+    const subject = each.host ? `${each.subject}@${each.host}` : each.subject;
+    return h("li", {}, h("b", {}, `${each.action} ${subject}`), ` ${each.reason}${effect && ` (${effect})`}`);
+  });
+  const notes = [
+    ...(actions.length > MOST_ACTIONS ? [`and ${actions.length - MOST_ACTIONS} more`] : []),
+    ...steps.map(({ step, text, host }) => `Step ${step}${host ? ` on ${host}` : ""}: ${text}`),
+    ...remarks,
+  ];
+  return [
+    actions.length > 0 && h("ul", { class: "list scroll", tabindex: 0 }, items),
+    ...notes.map((each) => h("p", { class: "muted" }, each)),
+  ];
+}
+
+/** @param {string} refusal */
+function showRefusal(refusal) {
+  return refusal !== "" && h("p", { role: "alert" }, h("b", {}, `${refusal[0].toUpperCase()}${refusal.slice(1)}.`));
+}
+
+/** @param {string} refusal Why the last answer has not counted. */
+async function review(refusal = "") {
+  /** @type {Plan | undefined} */
   const plan = await read("Review changes", "plan", cluster.host ? { hosts: "all" } : {});
   if (!plan) return;
-  /** @type {{action: string, subject: string, reason: string}[]} */
-  const actions = plan.actions;
-  const items = actions
-    .slice(0, MOST_ACTIONS)
-    .map((each) => h("li", {}, h("b", {}, `${each.action} ${each.subject}`), ` ${each.reason}`));
-  const remarks = [
-    ...(plan.remarks ?? []),
-    actions.length > MOST_ACTIONS && `and ${actions.length - MOST_ACTIONS} more`,
-  ];
-  const mayApply = mayOperate() && actions.length > 0;
+  const mayApply = mayOperate() && plan.actions.length > 0;
   const answer = await ask(
     "Changes in the configuration files",
     [
-      actions.length
-        ? h("ul", { class: "list scroll", tabindex: 0 }, items)
-        : h("p", {}, "The files would change nothing."),
-      ...remarks.map((each) => each && h("p", { class: "muted" }, each)),
+      showRefusal(refusal),
+      plan.actions.length === 0 && h("p", {}, "The files would change nothing."),
+      ...showPlan(plan),
       mayApply &&
         cluster.host &&
         h("p", { class: "muted" }, "Hosts change one after the other, while this web page is open."),
@@ -229,8 +279,11 @@ async function review() {
     mayApply && answerButton(cluster.host ? `Try a canary on ${cluster.host}` : "Try a canary", "canary", ""),
     mayApply && answerButton("Apply", "apply"),
   );
-  if (answer?.get("answer") === "canary") send("Try a canary", "apply", { canary: 1 });
-  else if (answer) send("Apply", "apply", cluster.host ? { hosts: ["all"], wait: HOST_WAIT_S } : {});
+  // The page's own host is the first of all.
+  const [ownDigest] = plan.digest.split(".");
+  const where = cluster.host ? { hosts: ["all"], wait: HOST_WAIT_S } : {};
+  if (answer?.get("answer") === "canary") send("Try a canary", "apply", { canary: 1, digest: ownDigest }, review);
+  else if (answer) send("Apply", "apply", { ...where, digest: plan.digest }, review);
 }
 
 async function showHistory() {
@@ -262,5 +315,5 @@ async function showHistory() {
     );
   const title = cluster.host ? `Configurations of ${cluster.host}` : "Configurations";
   const number = (await ask(title, h("ul", { class: "list scroll", tabindex: 0 }, items)))?.get("answer");
-  if (number) confirmAndSend("Roll back", `to configuration ${number}`, ROLLBACK, "rollback", { number });
+  if (number) confirmRollback(`Roll back to configuration ${number}`, ROLLBACK, "Roll back", { number: `${number}` });
 }
