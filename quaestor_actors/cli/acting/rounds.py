@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
-from quaestor_actors.actors.messages.view import HostView, TreeView
+from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView
 from quaestor_actors.cli.acting.first_release import ask_first_release
 from quaestor_actors.cli.asking.hosts import THIS_HOST, ask_hosts, ask_status, own_host, why_not
 from quaestor_actors.cli.goals.following import ask_about
@@ -132,8 +132,8 @@ def change_host(this: Round, host: str, shown: Plan, verb: str, *, is_binding: b
         OutdatedPlanError: its plan is another one by now.
         ConflictError: a canary comes too late.
     """
-    # A launcher of an earlier version checks no digest, so its plan is compared here.
-    plan = _plan_again(this, host, shown) if is_binding and not shown.digest else shown
+    # A launcher of an earlier version checks no digest. And a canary must know whether the change has begun meanwhile.
+    plan = _plan_again(this, host, shown) if is_binding and (this.request.canary or not shown.digest) else shown
     for _ in range(ATTEMPTS):
         before = ask_about(this.directory, has_others=bool(host))[host].tree
         _check_canary(this.request, plan, before)
@@ -168,10 +168,13 @@ def _check_canary(request: ConfigurationRequest, plan: Plan, before: TreeView | 
     canary = canary_of(request.canary)
     if canary is None or plan.actions or before is None or before.change is None:
         return
-    # If an operator has brought the good configuration, the files simply have nothing new.
-    is_pending = before.change.result != Result.GOOD or before.change.how == SAVED
-    if is_pending and (reason := explain_late_canary(before, canary)):
+    if _could_have_waited(before.change) and (reason := explain_late_canary(before, canary)):
         raise ConflictError(reason)
+
+
+def _could_have_waited(last: ConfigurationView) -> bool:
+    """Return whether a canary is meant for the last configuration. If an operator has completed it, nothing is new."""
+    return last.result != Result.GOOD or last.how == SAVED
 
 
 def _describe_wanted(
@@ -188,7 +191,7 @@ def _describe_wanted(
         return wanted
     # The first configuration has no trial. After one that was taken back, the last good one is in force.
     is_tried = last.former is not None and (last.result not in FAILED or last.result == Result.PAUSED)
-    return replace(wanted, needs_verdict=is_tried, limits_trial=last.result != Result.GOOD)
+    return replace(wanted, needs_verdict=is_tried, limits_trial=_could_have_waited(last))
 
 
 def _ask(this: Round, hosts: tuple[str, ...], request: ConfigurationRequest) -> dict[str, ConfigurationReply]:

@@ -70,8 +70,8 @@ def scale(agent: str, count: int, name: str | None, *, no_wait: bool, timeout_s:
 def print_change(state: GoalState) -> None:
     """Print what has become of a member that a plan names."""
     verb = {WantedState.GONE: "stop", WantedState.RESTARTED: "replace"}.get(state.goal.outcome, "start")
-    verb = "stop" if state.state == "not there" else verb
-    click.echo(f"{verb} {state.goal.name}: {'gone' if verb == 'stop' else words(state.state)}")
+    is_gone = state.state == "not there"
+    click.echo(f"{'stop' if is_gone else verb} {state.goal.name}: {'gone' if is_gone else words(state.state)}")
 
 
 def _members(count: int) -> str:

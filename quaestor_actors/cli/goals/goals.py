@@ -202,7 +202,8 @@ def _state_of(goal: Goal, member: MemberView | None, agent: AgentView | None) ->
         return GoalState(goal=goal, progress=GoalProgress.OPEN, state=UNKNOWN, reason=member.reason)
     if member.job is not None and goal.outcome is not WantedState.GONE and not goal.is_settled:
         return _state_of_job(goal, member, member.job)
-    is_final = goal.is_settled and goal.outcome is not WantedState.GONE
+    # The run of a removed job may finish, however long that takes.
+    is_final = goal.is_settled and (goal.outcome is not WantedState.GONE or member.job is not None)
     progress = _judge_settled(goal, member, agent) if is_final else _progress(goal, member, agent)
     return GoalState(goal=goal, progress=progress, state=counted_state(member), reason=member.reason)
 

@@ -172,7 +172,13 @@ def _check_others(
     named = {goal.member for goal in goals}
     outdated = {name for agent in tree.agents for name in agent.to_replace}
     others = [
-        Goal(member=each.member, outcome=WantedState.REPLACED, host=host.name, is_settled=True)
+        Goal(
+            member=each.member,
+            outcome=WantedState.REPLACED,
+            host=host.name,
+            incarnation=each.incarnation,
+            is_settled=True,
+        )
         for each in tree.members
         if each.member not in named and (wanted.needs_all_members or each.member in outdated)
     ]
