@@ -546,6 +546,12 @@ class ClusterSpec:
     """Those who hear of incidents."""
 
     @property
+    def one_off_steps(self) -> frozenset[str]:
+        """The agents that others wait for until they have completed."""
+        awaited = (each for agent in self.agents for each in agent.depends_on)
+        return frozenset(name for name, condition in awaited if condition is Condition.COMPLETED)
+
+    @property
     def has_other_hosts(self) -> bool:
         """True if this machine is one of several."""
         return len(self.hosts) > 1

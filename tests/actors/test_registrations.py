@@ -57,6 +57,8 @@ OF_AGENTS: dict[str, Any] = {
     "rlimits": (("nofile", 1024),),
     "memory_limit_bytes": 10**8,
     "cpu_limit": 0.5,
+    "never_run_twice": True,
+    "max_run_s": 60.0,
     "limit_places": (("cpuLimit", "file:1:1: agents[0].cpuLimit"),),
     "output": OutputSpec(files=1),
     "probe": ProbeSpec(kind=ProbeKind.NONE),

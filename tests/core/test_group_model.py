@@ -358,7 +358,7 @@ class GroupMachine(RuleBasedStateMachine):
         self, *, configured: dict[str, str], is_on_trial: bool, most: int | None, has_new_check: bool = False
     ) -> None:
         # A member that comes back into the configuration starts.
-        self.stopped_by_hand &= set(configured) & set(self.configured)
+        self.stopped_by_hand &= set(self.good if is_on_trial else configured) & set(self.group.configured)
         self.configured = configured
         self.changes += 1
         if is_on_trial:
@@ -470,10 +470,10 @@ class GroupMachine(RuleBasedStateMachine):
         return not is_whole or all(each.foreign or each.fingerprint == self.configured[n] for n, each in known.items())
 
     def change_ends(self) -> None:
-        """Wait for the verdict on a change, as the launcher does, and put the last good specification back."""
+        """Wait for the verdict on a change, as the launcher does, and commit it or go back."""
         self.comes_to(lambda: bool(self.group.trial.stopped))
-        if self.group.trial.stopped or self.reconfiguration.most is not None:
-            self.reconfigure(configured=self.good, is_on_trial=False, most=None)
+        goes_back = self.group.trial.stopped or self.reconfiguration.most is not None
+        self.reconfigure(configured=self.good if goes_back else self.configured, is_on_trial=False, most=None)
 
     def teardown(self) -> None:
         """Check that without further faults a running agent serves, and a stopped one comes to rest."""

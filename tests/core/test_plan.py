@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from quaestor_actors.core.agent.launch import fingerprints
+from quaestor_actors.core.change.planning import RunningMember, plan_change
 from quaestor_actors.core.operator import plan
 from quaestor_actors.core.operator.plan import Action, Plan
 from quaestor_actors.core.restart import Strategy
@@ -177,13 +178,13 @@ def test__summed_up__many_members_with_the_same_change__share_a_line() -> None:
     many = AgentSpec(agent_type="Many", executable="/bin/many", process_count=300)
     old = replace(OLD, agents=(WORKER, many))
     new = replace(old, agents=(replace(WORKER, umask=0o27), replace(many, umask=0o27)))
-    found = plan.as_carried_out(plan.diff(old, new), {"Many/7"})
+    found = plan_change(old, None, new, {"Many/7": RunningMember(is_stopped=True)}).plan
     assert len(found.actions) == 302
     umask = "umask: not set -> 027"
-    assert [str(action) for action in plan.summed_up(found.actions)] == [
+    assert [str(action).partition(" (step")[0] for action in plan.summed_up(found.actions)] == [
+        f"replace  Many/1-6, 8-300 (299 members): {umask}",
         f"replace  Worker/1: {umask}",
         f"replace  Worker/2: {umask}",
-        f"replace  Many/1-6, 8-300 (299 members): {umask}",
         f"change   Many/7: {umask}; it is stopped, and changes at its next start",
     ]
     moved = [Action(subject=f"F/{number}", verb="replace", detail=f"port {number}") for number in range(9)]

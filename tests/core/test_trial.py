@@ -8,14 +8,14 @@ import pytest
 from support.agent_story import DRAINED, RULES, Story, by_name
 
 from quaestor_actors.core.agent.state import DeadlinesDue, MemberFact, MembersReconfigured, RestartRolling
-from quaestor_actors.core.agent.successors import is_held
-from quaestor_actors.core.agent.trial import Trial, begun, next_goals
+from quaestor_actors.core.agent.trial import Stage, Trial, begin, choose_goals, find_finished
 from quaestor_actors.core.member.state import (
     Health,
     HealthReported,
     Member,
     MemberRules,
     MemberState,
+    PortHeld,
     ProcessExited,
     Spawn,
     Spawned,
@@ -34,10 +34,11 @@ ONE_BY_ONE = replace(RULES, max_surge=0, settle_s=5.0)
 class Change(Story):
     """An agent that serves, and gets another specification."""
 
-    def __init__(self, rules: MemberRules = SURGE, *, members: int = 1, most: int | None = None) -> None:
+    def __init__(self, rules: MemberRules = SURGE, *, members: int = 1, count: int | None = None, **more) -> None:
         super().__init__(rules, members=members)
-        old, self.new = dict(self.group.configured), by_name("new", members)
-        self.feed(MembersReconfigured(configured=self.new, change=1, former=old, most=most))
+        old, self.new = dict(self.group.configured), by_name("new", count or members)
+        self.event = MembersReconfigured(configured=self.new, change=1, former=old, **more)
+        self.feed(self.event)
 
     def successor_spawned(self, number: int = 1) -> Change:
         second = self.group.beside[f"W/{number}"]
@@ -128,16 +129,36 @@ def test__without_a_successor__the_member_ends_first_and_gets_its_former_specifi
     assert (story.member().state, story.member().fingerprint != "new") == (MemberState.STARTING, True)
 
 
-@pytest.mark.parametrize(
-    "fault",
-    ["port 5161 is in use", "RuntimeError: Failed to bind to address", "it is locked"],
-)
-def test__successor_needs_what_the_member_holds__the_member_ends_first(fault: str) -> None:
-    assert is_held(fault)
-    story = Change()
-    second = story.group.beside["W/1"]
-    story.feed(MemberFact(member_id=second.member_id, fact=SpawnFailed(incarnation=2, reason=fault)))
+def test__successor_needs_the_port_of_the_member__the_member_ends_first() -> None:
+    story = Change().feed(MemberFact(member_id=beside("W/1"), fact=PortHeld(incarnation=2, port=5161, holder="W/1")))
     assert (story.group.trial.stopped, story.member().state) == ("", MemberState.STOPPING)
+
+
+@pytest.mark.parametrize("words", ["port 5161 is in use", "LDAP bind failed", "composer.lock not found"])
+def test__successor_fails__its_words_stop_no_member(words: str) -> None:
+    story = Change().feed(MemberFact(member_id=beside("W/1"), fact=SpawnFailed(incarnation=2, reason=words)))
+    assert story.group.trial.stopped.startswith(f"W/1: {words}")
+    assert story.member().state is MemberState.SERVING
+
+
+def test__proven_successor__takes_over_only_in_the_last_stage() -> None:
+    story = Change(members=2, stage=Stage.WAIT)
+    assert story.effects == ()
+    story.feed(replace(story.event, stage=Stage.PROVE)).successor_serves().time(60.0)
+    assert find_finished(story.group.trial, story.group.members) is Stage.PROVE
+    assert (story.with_new, list(story.group.beside)) == ([], ["W/1"])
+    assert story.feed(replace(story.event, stage=Stage.REPLACE)).of(SwitchProcesses) == ["W/1"]
+
+
+def test__fewer_members__the_others_stop_only_at_the_commit() -> None:
+    story = Change(members=2, count=1).successor_serves().time(5.0)
+    assert find_finished(story.group.trial, story.group.members) is Stage.REPLACE
+    assert story.states == [MemberState.SERVING] * 2
+    assert story.feed(MembersReconfigured(configured=story.new)).of(Terminate) == ["W/2"]
+
+
+def test__ports_move_up__the_member_whose_port_is_free_begins() -> None:
+    assert Change(members=2, ports={"W/1": 5162, "W/2": 5163}).of(Spawn) == [beside("W/2")]
 
 
 def test__canary__others_keep_the_last_good_specification_until_all_may_change() -> None:
@@ -150,13 +171,13 @@ def test__canary__others_keep_the_last_good_specification_until_all_may_change()
     assert story.of(Spawn) == [beside("W/2")]
 
 
-def test__member_fails_late__the_change_stops_while_others_have_still_to_follow() -> None:
+def test__member_fails_late__the_change_stops() -> None:
     story = Change(members=2).successor_serves()
     story.feed(DeadlinesDue(), after_s=5.0).exited()
     assert story.group.trial.stopped == "W/1: exited"
 
 
-def test__members_that_fail_already__take_a_changed_specification_without_a_trial() -> None:
+def test__members_that_fail_already__try_a_changed_specification_at_once() -> None:
     story = Story(SURGE).exited().spawned(1).exited()
     story.feed(MembersReconfigured(configured=by_name("new", 1), change=1, former=dict(story.group.configured)))
     assert (story.member().state, story.member().fingerprint) == (MemberState.STARTING, "new")
@@ -185,10 +206,9 @@ def test__former_process__drains_before_it_ends() -> None:
 def test__canary__cluster_starts_with_it__one_member_gets_it() -> None:
     new = by_name("new", 3)
     offered = Trial(number=1, goal=new, former=by_name("old", 3), most=1)
-    canary = begun(Trial(), {}, offered, 0.0)
+    canary = begin(Trial(), {}, offered, 0.0)
     pending = {name: Member(member_id=name) for name in new}
-    assert list(next_goals(canary, pending, frozenset()).values()) == ["new", "old", "old"]
-    assert begun(Trial(), {}, replace(offered, most=None), 0.0).configured == new
+    assert list(choose_goals(canary, pending, followed=set(), blocked=set()).values()) == ["new", "old", "old"]
 
 
 class NewCheck(Story):

@@ -14,7 +14,7 @@ from quaestor_actors.actors.messages.registry import Announce, Deregister, Regis
 from quaestor_actors.actors.messages.supervision import Crashed
 from quaestor_actors.core.agent.group import member_names
 from quaestor_actors.core.agent.state import Group
-from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.member.state import Health, MemberState
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, Condition
 from quaestor_actors.testing.processes import FakeProcess
@@ -99,7 +99,8 @@ class Bystander:
         """Remember the recorded incarnations: no later process may have one of these numbers."""
         numbers = self._last_numbers.setdefault(path, {})
         for name, each in group.members.items():
-            numbers[name] = max(numbers.get(name, 0), each.incarnation)
+            waits_for_port = each.state is MemberState.STARTING and each.process is None and not each.foreign
+            numbers[name] = max(numbers.get(name, 0), each.incarnation - waits_for_port)
 
     def sees_loss_of_notes(self, path: str) -> None:
         """Forget the numbers of a removed state file: they may be used again."""

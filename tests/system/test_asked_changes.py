@@ -9,18 +9,17 @@ from pathlib import Path
 import pytest
 from thespian.actors import ActorAddress
 
-from quaestor_actors.actors.messages.configuration import ConfigurationRequest, ConfigurationWanted
+from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest, ConfigurationWanted
 from quaestor_actors.config import load_cluster
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
-from quaestor_actors.system.guardian.asked_changes import Asked, AskedChanges
-from quaestor_actors.system.guardian.changes import Wish
+from quaestor_actors.errors import ConfigError, ConfigFault
+from quaestor_actors.system.guardian.changes import Changes
 from quaestor_actors.system.guardian.configuration_source import Source
+from quaestor_actors.system.guardian.deploys import DeployOutputs, Deploys
 
 FILE, BALANCER_FILE = "quaestor.cluster.config.yml", "quaestor.loadbalancer.config.yml"
 RUNNING = ClusterSpec(name="demo")
-WISH = Wish(by="ann on a1", how="apply")
 FAULT = ConfigFault(file=FILE, line=1, column=1, path="port", message="no such key")
 
 
@@ -36,7 +35,12 @@ class Launcher:
         """Whether the answer comes from the real loader."""
         self.said: list[str] = []
         files = (self.file, folder / FILE, self.balancer_file)
-        self.changes = AskedChanges(Source(files=files, begin_reading=self._begin), self.said.append)
+        self.sent: list[object] = []
+        outputs = DeployOutputs(
+            send=self.sent.append, say=self.said.append, prepare=list, note_refusal=str, reloading=list, unchanged=list
+        )
+        changes = Changes(folder.with_name(f"{folder.name}-logs"), self.said.append)
+        self.deploys = Deploys(RUNNING, Source(files=files, begin_reading=self._begin), changes, outputs)
 
     def _begin(self, configuration: Configuration | None) -> Launcher:
         self.read.append(configuration)
@@ -59,11 +63,11 @@ class Launcher:
     def cancel(self) -> None:
         os.close(self._readable)
 
-    def ask(self, *files: tuple[str, bytes], only_plans: bool = False) -> Asked:
-        request = ConfigurationRequest(request_id="", files=files, only_plans=only_plans)
-        self.changes.begin(ConfigurationWanted(request=request, reply_to=ActorAddress(None)), WISH, None)
-        (asked,) = self.changes.ended(RUNNING)
-        return asked
+    def ask(self, *files: tuple[str, bytes], **more) -> ConfigurationReply:
+        request = ConfigurationRequest(request_id="", by="ann on a1", files=files, **more)
+        self.deploys.handle(ConfigurationWanted(request=request, reply_to=ActorAddress(None)))
+        self.deploys.use_readings()
+        return self.sent[-1].reply
 
 
 @pytest.fixture
@@ -73,7 +77,7 @@ def launcher(tmp_path: Path) -> Launcher:
 
 def test__files_come__are_read_and_written_under_the_names_that_they_have_here(launcher: Launcher) -> None:
     launcher.balancer_file.write_bytes(b"balancer")
-    assert launcher.ask((FILE, b"new")).spec == RUNNING
+    assert launcher.ask((FILE, b"new")).refusal == ""
     (read,) = launcher.read
     assert read is not None
     # The file that did not come counts as it is.
@@ -84,25 +88,23 @@ def test__files_come__are_read_and_written_under_the_names_that_they_have_here(l
 
 
 def test__files_with_faults__and_plans__change_no_file(launcher: Launcher) -> None:
-    assert launcher.ask((FILE, b"new"), (BALANCER_FILE, b"new"), only_plans=True).spec == RUNNING
+    assert launcher.ask((FILE, b"new"), (BALANCER_FILE, b"new"), only_plans=True).plan.actions == ()
     assert launcher.said == []
     launcher.answer = ConfigError((FAULT,))
-    asked = launcher.ask((FILE, b"new"))
-    assert (asked.spec, asked.refusal) == (None, str(FAULT))
+    assert launcher.ask((FILE, b"new")).refusal == str(FAULT)
     launcher.answer = ClusterSpec(name="demo", host="other")
     assert "cannot change" in launcher.ask((FILE, b"new")).refusal
     assert (launcher.file.read_bytes(), launcher.balancer_file.exists()) == (b"old", False)
 
 
 def test__no_files_come__those_on_the_disk_are_read(launcher: Launcher) -> None:
-    assert launcher.ask().spec == RUNNING
+    assert launcher.ask().refusal == ""
     assert launcher.read == [None]
 
 
 @pytest.mark.parametrize("name", ["/etc/a.yml", "../quaestor.cluster.config.yml", "a/../../b.yml", ""])
 def test__file_outside_the_folder_comes__is_refused(launcher: Launcher, name: str) -> None:
-    with pytest.raises(OperationError, match="come from another host"):
-        launcher.ask((FILE, b"new"), (name, b"new"))
+    assert "come from another host" in launcher.ask((FILE, b"new"), (name, b"new")).refusal
     assert launcher.file.read_bytes() == b"old"
 
 
@@ -119,7 +121,10 @@ def test__file_comes_that_is_not_included__is_refused(launcher, name):
 
 def test__included_files_come__are_written__unless_this_host_has_further_ones(launcher):
     launcher.loads = True
-    assert [agent.agent_type for agent in launcher.ask(INCLUDING, INCLUDED).spec.agents] == ["a"]
+    assert launcher.ask(INCLUDING, INCLUDED, digest="of another plan").is_outdated
+    assert list(launcher.file.parent.iterdir()) == [launcher.file]
+    launcher.ask(INCLUDING, INCLUDED, digest=launcher.ask(INCLUDING, INCLUDED, only_plans=True).plan.digest)
+    assert [agent.agent_type for agent in launcher.deploys.spec.agents] == ["a"]
     written = launcher.file.parent / INCLUDED[0]
     assert written.read_bytes() == INCLUDED[1]
     refusal = launcher.ask(INCLUDING, ("conf.d/b.yml", b"")).refusal

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.adapters.records import kept_secrets
+from quaestor_actors.core.change.planning import plan_change
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.operator.change import Canary, Verdict
 from quaestor_actors.core.spec import AgentSpec, ApplyChanges, ClusterSpec, FailedChange
@@ -34,6 +35,12 @@ def with_good(logs: Path) -> Changes:
     changes, running = begun(logs, spec("1"))
     changes.judge(Verdict(number=1), running)
     return changes
+
+
+def take(changes: Changes, new: ClusterSpec, running: ClusterSpec, wish: Wish) -> None:
+    """Put a specification on trial in a cluster none of whose members serves."""
+    planned = plan_change(running, changes.choose_way_back(serves=False), new, {})
+    changes.take(new, running, wish, planned, serves=False)
 
 
 def shown(changes: Changes) -> tuple[int, str, str]:
@@ -72,14 +79,14 @@ def test__secrets__stay_masked_and_come_back_when_the_runtime_directory_is_remov
 def test__secret_from_before_a_boot__is_a_change_when_it_comes_back(tmp_path: Path) -> None:
     launch_with("tulip", tmp_path, tmp_path / "first-boot")
     changes = launch_with("rose", tmp_path, runtime := tmp_path / "second-boot")
-    changes.take(with_password("tulip"), with_password("rose"), Wish(by="ann", how="apply"))
+    take(changes, with_password("tulip"), with_password("rose"), Wish(by="ann", how="apply"))
     assert shown(changes) == (3, "on_trial", "")
     assert kept_secrets.values_in(runtime) == {"tulip", "rose"}
 
 
 def test__canary__goes_on_with_the_next_launcher__until_it_is_promoted(tmp_path: Path) -> None:
     first = with_good(tmp_path)
-    first.take(spec("2"), spec("1"), Wish(by="ann", how="apply", canary=ONE))
+    take(first, spec("2"), spec("1"), Wish(by="ann", how="apply", canary=ONE))
     assert first.judge(Verdict(number=2, is_canary=True), spec("2")) is None
     second, running = begun(tmp_path, spec("2"))
     assert (running.digest, second.change) == (spec("2").digest, first.change)
@@ -97,7 +104,7 @@ def test__abort__brings_back_the_last_good_one__and_does_nothing_without_a_trial
     changes = with_good(tmp_path)
     assert changes.abort("ann") is None
     assert shown(changes) == (1, "good", "")
-    changes.take(spec("2"), spec("1"), Wish(by="ann", how="apply"))
+    take(changes, spec("2"), spec("1"), Wish(by="ann", how="apply"))
     assert changes.abort("ann") == spec("1")
     assert changes.differs == "configuration 2 was aborted by ann, and 1 is in force again"
     assert changes.abort("ann") is None
@@ -108,7 +115,7 @@ def test__abort__brings_back_the_last_good_one__and_does_nothing_without_a_trial
 def test__pause__waits_until_it_is_aborted(tmp_path: Path) -> None:
     changes = with_good(tmp_path)
     paused = replace(spec("2"), failed_change=FailedChange.PAUSE)
-    changes.take(paused, spec("1"), Wish(by="ann", how="apply"))
+    take(changes, paused, spec("1"), Wish(by="ann", how="apply"))
     assert changes.judge(Verdict(number=2, fault=FAULT), paused) is None
     assert changes.differs == f"configuration 2 failed, and waits for you: {FAULT}"
     assert changes.abort("ann") == spec("1")
@@ -116,7 +123,7 @@ def test__pause__waits_until_it_is_aborted(tmp_path: Path) -> None:
 
 def test__manual__files_that_change_after_a_failure__name_the_configuration_in_force(tmp_path: Path) -> None:
     changes = with_good(tmp_path)
-    changes.take(spec("2"), spec("1"), Wish(by="ann", how="apply"))
+    take(changes, spec("2"), spec("1"), Wish(by="ann", how="apply"))
     assert changes.judge(Verdict(number=2, fault=FAULT), spec("2")) == spec("1")
     assert changes.differs == f"configuration 2 failed, and 1 is in force again: {FAULT}"
     assert changes.waits(replace(spec("3"), apply_changes=ApplyChanges.MANUAL), is_asked=False)

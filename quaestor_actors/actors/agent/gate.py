@@ -34,7 +34,8 @@ class AgentGate:
         self._owner = owner
         self._has_dependencies = is_open
         self.missing = ""
-        """What this machine lacks, for people."""
+        """What this machine lacks, or which agent must stop first, for people."""
+        self._is_lack = False
 
     @property
     def is_open(self) -> bool:
@@ -46,13 +47,19 @@ class AgentGate:
         self._has_dependencies = True
         return () if self.missing else (GateOpened(),)
 
-    def look(self, spec: AgentSpec, *, former: AgentSpec | None = None) -> tuple[Event, ...]:
+    def look(self, spec: AgentSpec, *, former: AgentSpec | None = None, awaited: str = "") -> tuple[Event, ...]:
         """Look whether the machine has what a start needs; call this before members may start, and at `WAKE_KEY`.
 
-        During a trial, members may start if the machine has everything for either specification.
+        During a trial, members may start if the machine has everything for either specification. They never start
+        before the agent `awaited` has stopped.
         """
         can_go_on = former is not None and not self._owner.outside.make(start_needs.lacking, former)
-        before, self.missing = self.missing, "" if can_go_on else self._owner.outside.make(start_needs.lacking, spec)
+        lack = "" if can_go_on else self._owner.outside.make(start_needs.lacking, spec)
+        before, self.missing = (
+            self.missing,
+            lack or (awaited and f"{awaited} has not stopped, and may use the same data"),
+        )
+        self._is_lack = bool(lack)
         self._owner.wake_at(WAKE_KEY, self._owner.outside.clock() + LOOK_EVERY_S if self.missing else None)
         if self.missing == before:
             return ()
@@ -62,13 +69,19 @@ class AgentGate:
         self._owner.log.info("%s has everything that it needs", spec.agent_type)
         return (GateOpened(),) if self._has_dependencies else ()
 
-    def report_of(self, group: Group) -> AgentReport:
+    def report_of(self, group: Group, *, is_one_off: bool) -> AgentReport:
         """Return the agent's state for the root.
 
         If only the machine lacks something, the agent counts as running: other agents may depend on members that serve.
         """
         lacks_only_needs = self._has_dependencies and self.missing and group.phase is Phase.WAITING
-        return report_of(replace(group, phase=Phase.RUNNING) if lacks_only_needs else group)
+        report = report_of(replace(group, phase=Phase.RUNNING) if lacks_only_needs else group, is_one_off=is_one_off)
+        if not self._is_lack:
+            return report
+        if group.trial.former and not report.has_processes and not is_one_off:
+            # It cannot start with either configuration. A disk that is not mounted must not prevent other changes.
+            report = replace(report, finished=group.trial.stage)
+        return replace(report, lack=self.missing)
 
     def explained(self, member: Member, configured: Mapping[str, str]) -> Member:
         """Return a member with a reason that names what is missing, if the member waits for it."""

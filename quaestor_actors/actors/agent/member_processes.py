@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import signal
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -25,6 +25,7 @@ from quaestor_actors.core.member.state import (
     Fact,
     Member,
     MemoryMeasured,
+    PortHeld,
     ProcessExited,
     Spawn,
     Spawned,
@@ -108,8 +109,8 @@ class MemberProcesses:
 
     # Starting and finding
 
-    def spawn(self, effect: Spawn, spec: AgentSpec) -> Fact:
-        """Start a member's process by a specification, unless another process holds its port."""
+    def spawn(self, effect: Spawn, spec: AgentSpec, others: Iterable[Member]) -> Fact:
+        """Start a member's process by a specification, unless one of `others` or another process has its port."""
         name = own_name(effect.member_id)
         number = int(name.rpartition("/")[2])
         launch = self._launch_spec(spec, number)
@@ -121,12 +122,9 @@ class MemberProcesses:
         except OSError as error:
             reason = f"no port is available on {host}: {error.strerror or error}"
             return SpawnFailed(incarnation=effect.incarnation, reason=reason)
-        if launch.port is not None and self._outside.ports.is_taken(host, port):
-            if name == effect.member_id:
-                return self._port_taken(effect, port)
-            if not self._can_share(name, launch, spec, port):
-                reason = f"port {port} is in use, and cannot be shared"
-                return SpawnFailed(incarnation=effect.incarnation, reason=reason)
+        is_taken = launch.port is not None and self._outside.ports.is_taken(host, port)
+        if is_taken and not self._can_share(beside(name) if name == effect.member_id else name, launch, spec, port):
+            return self._port_taken(effect, port, others)
         mark = f"{self._agent_tag} {name} {effect.incarnation} {port}"
         group = self._group_for(name, launch, mark) if spec.has_limits else None
         try:
@@ -161,9 +159,9 @@ class MemberProcesses:
             return self._environment
         return {**self._environment, **variable_of(self.control_plane, member)}
 
-    def _can_share(self, name: str, launch: LaunchSpec, spec: AgentSpec, port: int) -> bool:
-        """Return whether a successor may listen on its member's port, and a health check can tell the two apart."""
-        former = self._processes.get(name)
+    def _can_share(self, other: str, launch: LaunchSpec, spec: AgentSpec, port: int) -> bool:
+        """Return whether a member's two processes may listen on one port, and a health check can tell them apart."""
+        former = self._processes.get(other)
         if former is None or not can_tell_apart(spec.probe, spec.environment):
             return False
         if not self._outside.processes.listens_on(former.process, port):
@@ -190,9 +188,13 @@ class MemberProcesses:
             return "it must not run on this host"
         return self._terms.refusal(Slot(self.spec.agent_type, number), token, now=self._outside.boot_clock())
 
-    def _port_taken(self, effect: Spawn, port: int) -> Fact:
-        holder = self._outside.ports.holder_of(port)
-        if self.spec.probe.kind is ProbeKind.NONE or self.spec.floating is not None:
+    def _port_taken(self, effect: Spawn, port: int, others: Iterable[Member]) -> Fact:
+        on_port = (each for each in others if each.port == port and each.member_id != effect.member_id)
+        known = (own_name(each.member_id) for each in on_port if each.process or each.foreign)
+        if (member := next(known, None) or self._find_member_on(port, besides=effect.member_id)) is not None:
+            return PortHeld(incarnation=effect.incarnation, port=port, holder=member)
+        holder, is_successor = self._outside.ports.holder_of(port), own_name(effect.member_id) != effect.member_id
+        if self.spec.probe.kind is ProbeKind.NONE or self.spec.floating is not None or is_successor:
             # A floating member never adopts a foreign process: the host must know its start, and end it in time.
             return SpawnFailed(incarnation=effect.incarnation, reason=f"port {port} is taken by {holder.text}")
         found = None if holder.pid is None else self._outside.processes.watch_pid(holder.pid)
@@ -211,6 +213,14 @@ class MemberProcesses:
             port=port,
             holder=holder.text,
         )
+
+    def _find_member_on(self, port: int, *, besides: str) -> str | None:
+        """Return a member of any agent of this cluster that was started on a port, and still runs."""
+        for tag in self._outside.processes.find_tagged(f"{Path(self._agent_tag).parent}/").values():
+            found = re.fullmatch(rf"(.+)\.json (\1/[0-9]+) [0-9]+ {port}", tag)
+            if found and found[2] != besides:
+                return found[2]
+        return None
 
     def adopt(self, member: Member) -> bool:
         """Watch the recorded process of a member; return whether it still runs."""

@@ -58,12 +58,17 @@ class Specifications:
 
     def reconfiguration(self) -> MembersReconfigured:
         """Return the event by which the agent's group learns of the plan."""
-        return reconfigured(
-            self.plan.spec,
-            change=self.plan.change,
-            former=self.plan.former,
-            most=self.plan.most,
-            has_new_check=self.plan.rules.probed and self._probe_plan != self._former_probe_plan,
+        plan = self.plan
+        former: dict[str, str] | None = {} if plan.is_new else None
+        return replace(
+            reconfigured(plan.spec),
+            change=plan.change,
+            former=former if plan.former is None else fingerprints(plan.former),
+            stage=plan.stage,
+            released=plan.released,
+            stopped=plan.failure,
+            most=plan.most,
+            has_new_check=plan.rules.probed and self._probe_plan != self._former_probe_plan,
         )
 
     def to_start(self, member_id: str, group: Group) -> AgentSpec:

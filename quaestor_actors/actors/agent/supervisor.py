@@ -76,9 +76,11 @@ from quaestor_actors.core.member.state import (
     Kill,
     Member,
     MemberState,
+    PortHeld,
     RegisterMember,
     Spawn,
     Spawned,
+    SpawnFailed,
     StartProbe,
     StopProbe,
     SwitchProcesses,
@@ -97,6 +99,9 @@ if TYPE_CHECKING:
 
 DEADLINES = "deadlines"
 ROUND = "round"
+PORTS = "ports"
+CHECK_PORTS_EVERY_S = 0.05
+"""While a start waits for its port. The children of a member may keep the port a moment longer than the member."""
 LONGEST_ROUND_S = 10.0
 """The longest time between two regular checks; a shorter heartbeat makes them more frequent."""
 
@@ -139,6 +144,8 @@ class AgentSupervisor(CarriedActor):
         self._job: JobRuns | None = None
         """None: the agent is a service."""
         self._ends: list[MemberEnd] = []
+        self._held: dict[Spawn, int] = {}
+        """The starts that wait for a port."""
         self._prober: ProberAt | None = None
         self._grant = 0
         """The number of the last grant that the group knows."""
@@ -190,6 +197,8 @@ class AgentSupervisor(CarriedActor):
         match key:
             case _ if key == ROUND:
                 self._look_at_members()
+            case _ if key == PORTS:
+                self._start_held()
             case _ if key == member_remains.LOOK_KEY:
                 self._carry_out((), ())
             case _ if key == member_remains.WAKE_KEY:
@@ -402,7 +411,7 @@ class AgentSupervisor(CarriedActor):
     def _look_at_gate(self) -> tuple[Event, ...]:
         # If only the new specification lacks something, its trial fails, and members go on with the last good one.
         # If only the former one lacks something, the new one is the remedy.
-        return self._gate.look(self._spec, former=self._plan.former)
+        return self._gate.look(self._spec, former=self._plan.former, awaited=self._plan.awaited)
 
     def _configure(self, message: ConfigureAgent) -> None:
         plan = message.plan
@@ -500,8 +509,28 @@ class AgentSupervisor(CarriedActor):
         self.shared(HostStarts).note(self, starts, waits=waits)
 
     def _start(self, effect: Spawn) -> MemberFact:
-        fact = self._processes.spawn(effect, self._specs.to_start(effect.member_id, self._group))
+        spec = self._specs.to_start(effect.member_id, self._group)
+        fact = self._processes.spawn(effect, spec, self._group.everyone if spec.ports else ())
+        if isinstance(fact, PortHeld):
+            self._held[effect] = fact.port
+            self.wake_at(PORTS, self.outside.clock() + CHECK_PORTS_EVERY_S)
         return MemberFact(member_id=effect.member_id, fact=fact)
+
+    def _start_held(self) -> None:
+        """Start the members whose ports have become free, and give up the starts that nobody waits for any more."""
+        facts = []
+        for effect, port in list(self._held.items()):
+            member, spec = self._group.find(effect.member_id), self._specs.to_start(effect.member_id, self._group)
+            if member is None or member.state is not MemberState.STARTING or member.incarnation != effect.incarnation:
+                del self._held[effect]
+                failed = SpawnFailed(incarnation=effect.incarnation, reason="it was not started")
+                facts.append(MemberFact(member_id=effect.member_id, fact=failed))
+            elif not self.outside.ports.is_taken(spec.host_name, port):
+                del self._held[effect]
+                facts.append(self._start(effect))
+        self.wake_at(PORTS, self.outside.clock() + CHECK_PORTS_EVERY_S if self._held else None)
+        if facts:
+            self._apply(*facts)
 
     def _perform(self, effect: Effect) -> MemberFact | None:  # noqa: C901 - a table
         """Perform one effect; return the fact that follows from it at once, if any."""
@@ -621,7 +650,7 @@ class AgentSupervisor(CarriedActor):
         is_complete, known = self._reported_members is None, self._reported_members or {}
         second = self._reported_beside
         reported = _Reported(
-            report=self._gate.report_of(self._group),
+            report=self._gate.report_of(self._group, is_one_off=self._plan.rules.is_one_off),
             grant=self._grant,
             command=self._command,
             job=None if self._job is None else self._job.view,

@@ -12,6 +12,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.messages.supervision import CarriedAddress
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.core.agent.state import Event, MemberFact, RestartMember, RestartRolling, RunDue
+from quaestor_actors.core.agent.trial import Stage
 from quaestor_actors.core.hosts.grants import JobRecord
 from quaestor_actors.core.member.state import (
     DrainRequested,
@@ -49,6 +50,14 @@ class AgentPlan:
     """Where clients in the members find services by xDS; None: they do not get to know."""
     host: str = ""
     """The name of this host among several."""
+    is_new: bool = False
+    """The change is on trial, and the last good configuration does not have this agent."""
+    stage: Stage = Stage.REPLACE
+    released: frozenset[str] = frozenset()
+    failure: str = ""
+    """These three as in `core.change.progress`."""
+    awaited: str = ""
+    """An agent that must have stopped before a member starts; empty: there is none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

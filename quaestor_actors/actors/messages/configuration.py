@@ -12,7 +12,6 @@ if TYPE_CHECKING:
     from thespian.actors import ActorAddress
 
     from quaestor_actors.core.operator.plan import Plan
-    from quaestor_actors.core.spec import ClusterSpec
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,5 +64,3 @@ class ConfigurationAnswered:
 
     reply: ConfigurationReply
     reply_to: ActorAddress
-    to_plan: ClusterSpec | None = None
-    """Add the changes that this specification would make."""

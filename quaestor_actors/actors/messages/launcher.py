@@ -78,6 +78,10 @@ class Reload:
     spec: ClusterSpec
     change: Change | None = None
     """The change that brings it; None: members take it on without a trial."""
+    plan: Plan | None = None
+    """The one that the launcher has made; None: everything happens at once."""
+    is_same: bool = False
+    """The root has the specification already: its change is promoted, paused or committed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -143,5 +147,9 @@ class Scaled:
     before: ClusterSpec
     after: ClusterSpec
     plan: Plan
+    agent: str
+    count: int
+    received: int
+    """How many `Reload`s the root had got. A later one undoes this."""
     by: str = ""
     """As in `CommandRequest`."""

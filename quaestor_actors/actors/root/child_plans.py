@@ -29,12 +29,15 @@ from quaestor_actors.actors.messages.registry import StartRegistry
 from quaestor_actors.actors.messages.supervision import Identity, StartCarrier
 from quaestor_actors.actors.messages.user_actor import StartUserActor
 from quaestor_actors.actors.registry import CarriedRegistry, RegistryActor
+from quaestor_actors.actors.root.changes import RootChanges
 from quaestor_actors.core.agent.rules import rules_of
+from quaestor_actors.core.change.progress import Progress
 from quaestor_actors.core.hosts.floating import floating_of
 from quaestor_actors.core.hosts.selector import on_host
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.operator.certificates import certificates_of
 from quaestor_actors.core.probe import ProbeKind
+from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import LOAD_BALANCER, ActorSpec, AgentSpec, ClusterSpec, ShutdownAction
 from quaestor_actors.core.tree import cluster_agents
 from quaestor_actors.core.tree.child_actors import ChildSpec, RestartRule
@@ -99,10 +102,10 @@ class ChildPlans:
 
     def __init__(self, start: StartRoot, is_open: Callable[[str], bool]) -> None:
         """Take the root's first message, and a function that returns whether an agent's members may start."""
-        self.spec = start.spec
-        self.change = start.change
-        """The change that is on trial; None: the specification is good."""
         self._start = start
+        self._removed = [each for each in start.former if self._state_file(each).exists()]
+        self.changes = RootChanges(start.spec, start.change, self._removed)
+        self.spec = self.changes.running
         self._is_open = is_open
         self.given: dict[str, AgentPlan] = {}
         """The plan that each agent's supervisor got at its start."""
@@ -128,6 +131,8 @@ class ChildPlans:
         self.user_actors: Mapping[str, ActorSpec] = {user_actor_name(n): a for n, a in actors_here(spec).items()}
         """The user actors of this host, by their names in the tree."""
         self._control_plane = _control_plane_for_members(spec)
+        good = None if self.changes.change is None else self.changes.change.former
+        self._one_offs = self.changes.wanted.one_off_steps | (frozenset() if good is None else good.one_off_steps)
 
     @property
     def balancers(self) -> list[str]:
@@ -169,7 +174,7 @@ class ChildPlans:
 
     def former(self) -> list[ChildPlan]:
         """Return a plan for the supervisor of each agent that is no longer configured and has left a state file."""
-        left = {agent_name(each.agent_type): each for each in self._start.former if self._state_file(each).exists()}
+        left = {agent_name(each.agent_type): each for each in self._removed}
         return [
             self._agent(name, agent, rank=0, margin_s=STOP_MARGIN_FOR_MEMBER_S * agent.process_count)
             for name, agent in left.items()
@@ -181,35 +186,44 @@ class ChildPlans:
 
     def _plan_of(self, agent: AgentSpec) -> AgentPlan:
         rules = rules_of(agent, self.spec, processors=os.cpu_count() or 1)
+        is_kept = agent_name(agent.agent_type) in self.agents
         grant = 0 if agent.floating is None else self.grant
         plan = AgentPlan(
             spec=agent,
-            rules=rules,
+            rules=replace(rules, is_one_off=True) if self._is_one_off(agent) else rules,
             heartbeat_interval_s=self.spec.heartbeat_interval_s,
             grant=grant,
             control_plane=self._control_plane,
             host=self.spec.host,
+            awaited=self.changes.awaited.get(agent.agent_type, ""),
         )
-        if (change := self.change) is None:
+        progress = self.changes.progress
+        return plan if progress is None or not is_kept else self._add_change(plan, progress)
+
+    def _is_one_off(self, agent: AgentSpec) -> bool:
+        return (
+            agent.agent_type in self._one_offs and agent.job is None and agent.restart.type is not RestartType.PERMANENT
+        )
+
+    def _add_change(self, plan: AgentPlan, progress: Progress) -> AgentPlan:
+        agent, change = plan.spec, progress.change
+        most = None if change.canary is None else change.canary.members_of(agent)
+        plan = replace(plan, change=change.number, most=most)
+        if change.former is None or agent.job is not None:
             return plan
-        if agent.job is not None:
-            # A job has no trial: its next run may be a month away.
-            return replace(plan, change=change.number)
-        former = former_rules = None
-        if change.former is not None:
-            known = (each for each in change.former.agents if each.agent_type == agent.agent_type)
-            if (former := next(known, None)) is not None:
-                former_rules = rules_of(former, change.former, processors=os.cpu_count() or 1)
-            # An agent that is new has nothing to lose, and proves nothing.
-            former = former or agent
+        former = self.changes.good.get(agent.agent_type)
         if former is not None and agent.floating is not None:
             # The coordinator decides which members run here, whatever the configuration is.
             former = replace(former, numbers=agent.numbers, tokens=agent.tokens)
-        most = None if change.canary is None else change.canary.members_of(agent)
-        if most is not None and former is not None and not former.ports:
-            # Members that are added meanwhile are no canaries.
-            former = replace(former, process_count=max(former.process_count, agent.process_count))
-        return replace(plan, change=change.number, former=former, former_rules=former_rules, most=most)
+        return replace(
+            plan,
+            former=former,
+            former_rules=None if former is None else rules_of(former, change.former, processors=os.cpu_count() or 1),
+            is_new=former is None,
+            stage=progress.stage_of(agent.agent_type),
+            released=frozenset() if former is None else progress.released.intersection(former.members),
+            failure=progress.failure,
+        )
 
     def with_leftovers(self) -> frozenset[str]:
         """Return the supervisors whose members end with the cluster, and that may have some: they have a state file."""

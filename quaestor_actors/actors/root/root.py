@@ -75,6 +75,7 @@ from quaestor_actors.actors.messages.supervision import (
 )
 from quaestor_actors.actors.messages.view import ConfigurationView, RegistryView, TreeView
 from quaestor_actors.actors.root import view as root_view
+from quaestor_actors.actors.root.changes import RootChanges
 from quaestor_actors.actors.root.child_plans import (
     AGENTS,
     API,
@@ -90,6 +91,7 @@ from quaestor_actors.actors.root.child_plans import (
 from quaestor_actors.actors.root.events import RootEvents
 from quaestor_actors.actors.root.floating_agents import FloatingAgents
 from quaestor_actors.actors.root.pending_commands import PendingCommands
+from quaestor_actors.actors.root.running_members import describe_members
 from quaestor_actors.actors.root.updates import Updates
 from quaestor_actors.actors.root.user_actors import UserActors
 from quaestor_actors.actors.root.view import RootView
@@ -97,13 +99,13 @@ from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.tally import forget_tallies
 from quaestor_actors.adapters.records.term_file import TermFile
 from quaestor_actors.core.agent.state import Phase, ReplaceAll
+from quaestor_actors.core.change.planning import plan_change
 from quaestor_actors.core.hosts import selector
 from quaestor_actors.core.hosts.membership import ROOT
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.member.state import MemberState
 from quaestor_actors.core.operator import plan, scaling
 from quaestor_actors.core.operator.certificates import certificates_of
-from quaestor_actors.core.operator.change import Change, Verdict, verdict_on
+from quaestor_actors.core.operator.change import Change, edit_former
 from quaestor_actors.core.spec import LOAD_BALANCER, ClusterSpec, Condition
 from quaestor_actors.core.tree import cluster_agents, silence
 from quaestor_actors.core.tree.cluster_agents import AgentReport, ClusterAgents
@@ -115,13 +117,6 @@ def _wish_of(request: ReloadRequest) -> ReloadWanted:
     """Return what an operator wants. A command of an earlier version sends a request without some of the fields."""
     names = ("step", "by", "entry", "canary")
     return ReloadWanted(**{name: getattr(request, name) for name in names if hasattr(request, name)})
-
-
-def _is_promotion(before: Change | None, after: Change | None) -> bool:
-    """Return whether the configuration is the same, and canaries no longer have it for themselves."""
-    if before is None or after is None or before.number != after.number:
-        return False
-    return before.canary is not None and after.canary is None
 
 
 class RootSupervisor(ProcessActor):
@@ -142,8 +137,8 @@ class RootSupervisor(ProcessActor):
         """Begin empty; StartRoot brings the specification."""
         super().__init__()
         self._introductions = 0
-        self._verdict: Verdict | None = None
-        """The last one that the launcher has got."""
+        self._received = 0
+        """How many `Reload`s have come."""
         self._known_to_registry: set[str] = set()
         """Agents that may have sent registrations to the registry."""
         self._pending = PendingCommands()
@@ -174,15 +169,14 @@ class RootSupervisor(ProcessActor):
                 self.send(sender, ReloadReply(request_id=message.request_id))
             case ConfigurationRequest():
                 self._change_configuration(message, sender)
-            case ConfigurationAnswered(to_plan=spec):
-                planned = None if spec is None else self._plan_change(spec)
-                self.send(message.reply_to, replace(message.reply, plan=planned))
+            case ConfigurationAnswered():
+                self.send(message.reply_to, message.reply)
             case EndRequest():
                 self.send(sender, self._end_cluster(message))
             case ScaleRequest():
                 self.send(sender, self._scale(message))
             case Reload():
-                self._reload(message.spec, message.change)
+                self._reload(message)
             case ConfigurationNoted():
                 self._note_configuration(message.view)
             case AgentChanged():
@@ -235,17 +229,21 @@ class RootSupervisor(ProcessActor):
     def _spec(self) -> ClusterSpec:
         return self._plans.spec
 
+    @property
+    def _changes(self) -> RootChanges:
+        return self._plans.changes
+
     def _begin(self, message: StartRoot, sender: ActorAddress) -> None:
         self.begin(message.identity, sender)
         self._launcher = Updates(self, sender, key=LAUNCHER)
         self._directory = message.state_directory.parent
-        self._cluster = cluster_agents.create(message.spec)
         self._events = RootEvents(self, cluster=message.spec.name, log_directory=message.log_directory)
         if message.identity.incarnation == 1:
             forget_tallies(message.state_directory)
         restarted = f"every actor was started again (tree number {message.identity.incarnation})"
         self._events.cluster("running", "launched" if message.identity.incarnation == 1 else restarted)
         self._plans = ChildPlans(message, lambda name: self._cluster.agents[name].open)
+        self._cluster = cluster_agents.create(self._spec)
         self._floating = FloatingAgents(self, self._plans, TermFile(message.state_directory), self._events)
         self._children = Children(
             self,
@@ -257,6 +255,7 @@ class RootSupervisor(ProcessActor):
         )
         self._view = RootView(self, self._plans, self._children, self._events)
         self._view.configuration = message.configuration
+        self._note_change()
         self._user_actors = UserActors(self, self._plans, self._children)
         self._floating.set_children(self._children)
         self._children.start()
@@ -293,7 +292,8 @@ class RootSupervisor(ProcessActor):
             ClusterEnding(reason=reason, failed=False, with_members=request.with_members, force=request.force)
         )
         if request.with_members:
-            self._change(plan.without_survivors(self._spec), self._plans.change)
+            wanted, change = self._changes.wanted, self._changes.change
+            self._change(plan.without_survivors(wanted), edit_former(change, plan.without_survivors))
         self._stop_children(reason, force=request.force)
         return EndReply(request_id=request.request_id)
 
@@ -320,22 +320,32 @@ class RootSupervisor(ProcessActor):
         self._decide(cluster_agents.AgentReported(agent=message.agent.removeprefix("agent/"), report=message.report))
         self._note_change()
 
-    def _judge_change(self) -> None:
-        """Tell the launcher how the change has ended, as soon as it has."""
-        change = self._plans.change
-        if change is None or self._verdict == Verdict(number=change.number) or self._children.state.stopping:
+    def _advance_change(self) -> None:
+        """Begin the next steps of a change, and tell the launcher how it has ended, as soon as it has."""
+        if self._children.state.stopping:
             return
-        agents = (agent.agent_type for agent in self._plans.agents.values())
-        reports = {name: self._cluster.agents[name].report for name in agents}
-        verdict = verdict_on(change, reports)
-        if verdict is None or verdict == self._verdict:
-            return
-        self._verdict = verdict
-        self._launcher.send(ChangeJudged(verdict=verdict))
-        if not verdict.fault and not verdict.is_canary:
-            before = {name: self._plans.agent_plan(name) for name in self._plans.agents}
-            self._plans.change = replace(change, former=None)
-            self._configure_agents(before)
+        if self._changes.forget_jobs(self._cluster, self._view.members):
+            self._change(self._changes.wanted, self._changes.change)
+        names, verdict = self._changes.advance(self._cluster, (each.agent_type for each in self._plans.agents.values()))
+        for name in names | self._update_awaited():
+            if agent_name(name) in self._plans.agents:
+                self._send_plan(self._plans.agent_plan(agent_name(name)))
+        if verdict is not None:
+            self._launcher.send(ChangeJudged(verdict=verdict))
+        shown, progress = self._view.configuration, self._changes.progress
+        if (
+            shown is not None
+            and progress is not None
+            and progress.change.number == shown.number
+            and progress.step != shown.step
+        ):
+            self._note_configuration(shown)
+
+    def _update_awaited(self) -> set[str]:
+        if not self._changes.has_renamed and not self._changes.awaited:
+            return set()
+        supervisors = {*self._children.state.children, *self._plans.agents}
+        return self._changes.update_awaited(self._cluster, {name.removeprefix("agent/") for name in supervisors})
 
     def _balancer_changed(self, message: BalancerChanged) -> None:
         self._view.balancer_address = message.address
@@ -406,49 +416,58 @@ class RootSupervisor(ProcessActor):
         self.send(sender, ConfigurationReply(request_id=request.request_id, refusal=refusal))
 
     def _plan_change(self, spec: ClusterSpec) -> plan.Plan:
-        finished = {name for name, agent in self._cluster.agents.items() if agent.report.phase is Phase.DONE}
-        stopped = {
-            name
-            for name, member in self._view.members.items()
-            if member.state == MemberState.STOPPED
-            and member.job is None
-            # A changed configuration restarts a completed member, unless its whole agent is done.
-            and (not member.completed or name.rpartition("/")[0] in finished)
-        }
-        return plan.as_carried_out(plan.diff(self._spec, spec), stopped)
+        done = {name for name, agent in self._cluster.agents.items() if agent.report.phase is Phase.DONE}
+        members = describe_members(self._view.members.values(), done, spec, self.outside.ports)
+        return plan_change(self._changes.wanted, self._changes.change, spec, members).plan
 
-    def _reload(self, spec: ClusterSpec, change: Change | None) -> None:
-        self._view.reloads += 1
-        found = self._plan_change(spec)
-        if not _is_promotion(self._plans.change, change):
+    def _reload(self, message: Reload) -> None:
+        self._received += 1
+        if not message.is_same:
+            self._view.reloads += 1
+            found = message.plan or plan.diff(self._spec, message.spec)
             self._events.reloaded(found)
             self._launcher.send(Reloaded(plan=found))
-        if found.refusal is not None:
-            return
-        if found.actions or change != self._plans.change:
-            self._change(spec, change)
-        # The files may have changed without a change for this host.
-        self._plans.spec = replace(self._spec, digest=spec.digest, scaled=spec.scaled)
+            if found.refusal is not None:
+                return
+        self._change(message.spec, message.change)
 
     def _scale(self, request: ScaleRequest) -> ScaleReply:
-        before, after = self._spec, scaling.scaled(self._spec, request.agent, request.count)
+        agent, count = request.agent, request.count
+        before, after = self._changes.wanted, scaling.scaled(self._changes.wanted, agent, count)
         if isinstance(after, scaling.Unscalable):
             return ScaleReply(request_id=request.request_id, plan=plan.Plan(), refused=after)
-        found = plan.diff(before, after)
+        # During a change both configurations have the number, so added members start with the last good one.
+        change = edit_former(self._changes.change, lambda former: scaling.scale_if_possible(former, agent, count))
+        old, new = (None if each is None else each.former for each in (self._changes.change, change))
+        found = plan.diff(before, after) if old is None or new is None or old == new else plan.diff(old, new)
         if found.actions:
-            self._events.scaled(request.agent, found, by=request.by)
-            self._launcher.send(Scaled(before=before, after=after, plan=found, by=request.by))
-            self._change(after, self._plans.change, by=request.by)
+            self._events.scaled(agent, found, by=request.by)
+            self._launcher.send(
+                Scaled(
+                    before=before,
+                    after=after,
+                    plan=found,
+                    agent=agent,
+                    count=count,
+                    received=self._received,
+                    by=request.by,
+                )
+            )
+            self._change(after, change, by=request.by)
         return ScaleReply(request_id=request.request_id, plan=found)
 
-    def _change(self, spec: ClusterSpec, change: Change | None, *, by: str = "") -> None:
+    def _change(self, wanted: ClusterSpec, change: Change | None, *, by: str = "") -> None:
         before = self._spec
         kept, balancers = set(self._plans.agents), set(self._plans.balancers)
         actors_before = self._plans.user_actors
         tls_before = self._plans.tls_of_services()
         plans_before = {name: self._plans.agent_plan(name) for name in kept}
-        self._plans.spec, self._plans.change = self._floating.applied(spec), change
+        self._changes.take(wanted, change)
+        spec = self._changes.running
+        self._plans.spec = self._floating.applied(spec)
         self._decide(cluster_agents.ClusterReconfigured(spec=spec))
+        self._update_awaited()
+        self._note_change()
         self._view.remove_agents(kept - set(self._plans.agents))
         self._pending.keep_only(set(self._plans.agents))
         self._children.reconfigure(self._plans.all())
@@ -474,8 +493,11 @@ class RootSupervisor(ProcessActor):
         for name in before.keys() & self._plans.agents.keys():
             after = self._plans.agent_plan(name)
             if after != before[name]:
-                self._send_to_agent(after.spec.agent_type, ConfigureAgent(plan=after, by=by))
-                self._floating.send_record(after.spec.agent_type)
+                self._send_plan(after, by=by)
+
+    def _send_plan(self, agent_plan: AgentPlan, *, by: str = "") -> None:
+        self._send_to_agent(agent_plan.spec.agent_type, ConfigureAgent(plan=agent_plan, by=by))
+        self._floating.send_record(agent_plan.spec.agent_type)
 
     def _change_registry(self, before: ClusterSpec, spec: ClusterSpec, *, has_new_tls: bool) -> None:
         has_new_services = before.static_agents != spec.static_agents
@@ -583,7 +605,7 @@ class RootSupervisor(ProcessActor):
         # The next incarnation of a child asks again.
         self._followers = {name: each for name, each in self._followers.items() if self._children.address(name)}
         self._deregister_former_agents()
-        self._judge_change()
+        self._advance_change()
         for report in self._user_actors.reports(self._cluster):
             self._decide(report)
         self._notify(self._view.remove_members_without_agent())
@@ -596,6 +618,8 @@ class RootSupervisor(ProcessActor):
         self.send(address, StatusReply(request_id="", tree=self._tree()))
 
     def _note_configuration(self, found: ConfigurationView) -> None:
+        progress = self._changes.progress
+        found = replace(found, step="" if progress is None or progress.change.number != found.number else progress.step)
         self._events.configuration(self._view.configuration, found)
         self._view.configuration = found
         self._notify(Changed(configuration=found))

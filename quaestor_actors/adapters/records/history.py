@@ -16,7 +16,7 @@ from typing import Any
 
 from quaestor_actors.adapters.records.runtime_directory import make_private, write_atomically
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator.change import Canary
+from quaestor_actors.core.operator.change import Canary, ChangeStep, StepKind
 from quaestor_actors.core.operator.history import Entry, Past, Result
 from quaestor_actors.errors import OperationError
 from quaestor_actors.files import bounded, paths
@@ -117,6 +117,7 @@ class History:
         actions: tuple[str, ...] = (),
         canary: Canary | None = None,
         set_aside: int | None = None,
+        steps: tuple[ChangeStep, ...] = (),
     ) -> Entry:
         """Begin the next entry, on trial. If it cannot be written, `fault` says why."""
         try:
@@ -138,6 +139,7 @@ class History:
             former=max((each.number for each in good), default=None),
             canary=canary,
             set_aside=set_aside,
+            steps=steps,
         )
         self._write(entry)
         return entry
@@ -269,4 +271,10 @@ def _entry_of(document: Mapping[str, Any]) -> Entry:
         reason=str(document["reason"]),
         judged_at=document["judged_at"],
         set_aside=document.get("set_aside"),
+        steps=None if document.get("steps") is None else tuple(map(_step_of, document["steps"])),
     )
+
+
+def _step_of(document: Mapping[str, Any]) -> ChangeStep:
+    agents, released = (tuple(map(str, document[key])) for key in ("agents", "released"))
+    return ChangeStep(kind=StepKind(document["kind"]), agents=agents, released=released)

@@ -20,7 +20,7 @@ from quaestor_actors.adapters.machine.boot_clock import boot_id
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.agent.rolling import BY_HAND, Rollout
 from quaestor_actors.core.agent.state import Group, Phase
-from quaestor_actors.core.agent.trial import Trial
+from quaestor_actors.core.agent.trial import Stage, Trial
 from quaestor_actors.core.member.state import Health, Member, MemberState, beside, own_name
 from quaestor_actors.core.process_id import ProcessId
 
@@ -31,7 +31,7 @@ SPARE_LINES = 200
 
 _FIELDS = tuple(field.name for field in fields(Member))
 
-_NEWER_FIELDS = frozenset({"busy_since", "failed_at", "failing_since"})
+_NEWER_FIELDS = frozenset({"busy_since", "failed_at", "failing_since", "has_failed_run"})
 """Fields that version 0.1.0 does not know. After a downgrade, it would drop members with such fields.
 
 So they are written beside the member, where that version does not look; likewise newer values of known fields.
@@ -159,12 +159,16 @@ def _phase(group: Group) -> dict[str, Any]:
             "number": group.rollout.number,
         },
         "kept": group.is_kept,
+        "has_completed": group.has_completed,
         "trial": {
             "number": group.trial.number,
             "taken": dict(group.trial.taken),
             "attempts": dict(group.trial.attempts),
             "proven": group.trial.is_proven,
             "stopped": group.trial.stopped,
+            "stage": group.trial.stage.value,
+            "released": sorted(group.trial.released),
+            "most": group.trial.most,
         },
     }
 
@@ -173,7 +177,7 @@ def _record(member: Member) -> dict[str, Any]:
     document = {name: getattr(member, name) for name in _FIELDS}
     if member.process is not None:
         document["process"] = {"pid": member.process.pid, "start_ticks": member.process.start_ticks}
-    newer = {name: value for name in _NEWER_FIELDS if (value := document.pop(name)) is not None}
+    newer = {name: value for name in _NEWER_FIELDS if (value := document.pop(name)) is not None and value is not False}
     for name, values in _NEWER_VALUES.items():
         if document[name] in values:
             newer[name], document[name] = document[name], None
@@ -196,6 +200,7 @@ def _take(record: Mapping[str, Any], members: dict[str, Member], phase: dict[str
                 retired=_numbers(document["retired"]),
                 rollout=_rollout(document["rollout"]),
                 is_kept=bool(document.get("kept")),
+                has_completed=bool(document.get("has_completed")),
                 trial=_trial(document["trial"]) if "trial" in document else Trial(),
             )
         case _:
@@ -228,6 +233,10 @@ def _trial(document: Mapping[str, Any]) -> Trial:
         attempts=_times(document["attempts"]),
         is_proven=bool(document["proven"]),
         stopped=str(document["stopped"]),
+        # Version 0.2.0 has no stages, and has begun to replace members if any has the change.
+        stage=Stage(document.get("stage", Stage.REPLACE if document["taken"] else Stage.WAIT)),
+        released=frozenset(map(str, document.get("released", ()))),
+        most=None if document.get("most") is None else int(document["most"]),
     )
 
 

@@ -14,7 +14,7 @@ from types import MappingProxyType
 
 from quaestor_actors.core.agent import trial
 from quaestor_actors.core.agent.state import Group
-from quaestor_actors.core.agent.trial import Trial
+from quaestor_actors.core.agent.trial import Stage, Trial
 from quaestor_actors.core.member.state import LIVE, Member, MemberRules, MemberState
 from quaestor_actors.core.process_id import ProcessId
 
@@ -77,9 +77,10 @@ def plan_adoption(
             # The member has ended, or has overwritten its environment. These processes inherited the mark from it.
             continue
         duplicates += [each for each in candidates if each.process != kept]
-    on_trial = trial.begun(known.trial, members, change or Trial(), now)
-    assigned = on_trial.configured if on_trial.goal else MappingProxyType(dict(configured))
-    group = replace(known, members=MappingProxyType(members), configured=assigned, trial=on_trial)
+    # The agent goes further only when it knows whether its members may start.
+    offered = Trial(goal=MappingProxyType(dict(configured))) if change is None else replace(change, stage=Stage.WAIT)
+    on_trial = trial.begin(known.trial, members, offered, now)
+    group = replace(known, members=MappingProxyType(members), configured=on_trial.configured, trial=on_trial)
     return AdoptionPlan(group=group, duplicates=tuple(duplicates))
 
 

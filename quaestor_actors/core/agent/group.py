@@ -16,7 +16,7 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import assert_never
 
-from quaestor_actors.core.agent import rolling, successors, trial
+from quaestor_actors.core.agent import one_off, ports, rolling, successors, trial
 from quaestor_actors.core.agent.launch import OF_JOB
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import (
@@ -55,10 +55,12 @@ from quaestor_actors.core.member.state import (
     MemberRules,
     MemberState,
     Notice,
+    PortHeld,
     RegisterMember,
     ReplaceRequested,
     RestartDue,
     RulesChanged,
+    SpawnFailed,
     StartProbe,
     StartRequested,
     StopRequested,
@@ -81,7 +83,8 @@ def member_names(agent_type: str, count: int) -> list[str]:
 def create(configured: Mapping[str, str]) -> Group:
     """Return a group of these members, none of which is started yet."""
     members = {name: Member(member_id=name, reason="cluster start") for name in configured}
-    return Group(members=MappingProxyType(members), configured=MappingProxyType(dict(configured)))
+    goal = MappingProxyType(dict(configured))
+    return Group(members=MappingProxyType(members), configured=goal, trial=Trial(goal=goal))
 
 
 def decide(
@@ -240,6 +243,7 @@ class _Decision:
             if continues:
                 down = [m for m in down if not _rests_on_purpose(m)]
             else:
+                self._group = replace(self._group, has_completed=False)
                 self._apply(list(self._members), UndrainRequested(reason="cluster start"))
             names = [m.member_id for m in down if m.member_id in self._group.configured]
             self._apply(names, StartRequested(reason="cluster start"))
@@ -265,37 +269,42 @@ class _Decision:
             self._apply([name], again)
 
     def _reconfigure(self, event: MembersReconfigured) -> None:
-        configured = event.configured
-        new = {name: self._new_member(name, event.added) for name in configured if name not in self._members}
-        gone = [name for name in self._members if name not in configured]
         # A job that becomes a service no longer waits for its time.
         jobs = [name for name, before in self._group.configured.items() if before.startswith(OF_JOB)]
-        resting = [] if self._rules.is_job else [name for name in jobs if name in configured]
-        kept = {name: self._members[name] for name in gone}
-        self._members = {name: new.get(name) or self._members[name] for name in configured} | kept
-        self._group = replace(self._group, configured=configured, ends_first=False)
-        self._use_trial(trial.begun(self._group.trial, self._members, event.trial, self._now))
-        back = [name for name in configured if not self._members[name].configured]
-        for name in (*back, *gone):
-            self._members[name] = replace(self._members[name], configured=name in configured)
-        self._apply(list(configured), RulesChanged())
-        self._apply(gone, StopRequested(reason=event.gone))
-        if self._group.phase is Phase.STOPPING:
+        change = trial.begin(self._group.trial, self._members, event.trial, self._now)
+        self._group = replace(self._group, trial=change, ports=event.ports, ends_first=False)
+        has_new = self._configure(change.configured, added=event.added, gone=event.gone)
+        self._apply(list(self._group.configured), RulesChanged())
+        if self._group.phase in {Phase.STOPPING, Phase.DONE}:
             return
+        if not self._rules.is_job:
+            self._apply([name for name in jobs if name in self._group.configured], StartRequested(reason=event.added))
+        self._retry_changed(has_new=has_new)
+
+    def _configure(self, configured: Mapping[str, str], *, added: str, gone: str) -> bool:
+        """Have these members from now on, and start and stop the difference; return whether any is new."""
+        new = {name: self._new_member(name, added) for name in configured if name not in self._members}
+        others = {name: member for name, member in self._members.items() if name not in configured}
+        self._members = {name: new.get(name) or self._members[name] for name in configured} | others
+        self._group = replace(self._group, configured=configured)
+        back = [name for name in configured if not self._members[name].configured]
+        for name in (*back, *others):
+            self._members[name] = replace(self._members[name], configured=name in configured)
+        self._apply(others, StopRequested(reason=gone))
         if self._group.phase is Phase.DONE:
             self._apply(new, StopRequested(reason=f"auto shutdown: {self._group.reason}"))
-            return
-        self._apply([*back, *resting], StartRequested(reason=event.added))
-        self._retry_changed(has_new=bool(new or back))
+        elif self._group.phase is not Phase.STOPPING:
+            self._apply(back, StartRequested(reason=added))
+        return bool(new or back)
 
     def _new_member(self, name: str, added: str) -> Member:
-        reason = added if self._members else "cluster start"
+        reason = added if self._members or self._group.trial.former is not None else "cluster start"
         last = self._group.retired.get(name, 0)
         return Member(member_id=name, reason=reason, since=self._now, incarnation=last, retired=last)
 
     def _retry_changed(self, *, has_new: bool) -> None:
-        """Restart failed members and finished jobs whose `LaunchSpec` has changed."""
-        configured = self._group.configured
+        """Restart failed members and finished tasks whose `LaunchSpec` has changed."""
+        configured = {} if self._rules.is_one_off else self._group.configured
         changed = [n for n, m in self._members.items() if n in configured and m.process is None and m.fingerprint]
         changed = [name for name in changed if self._members[name].fingerprint != configured[name]]
         if changed or has_new:
@@ -306,6 +315,8 @@ class _Decision:
 
     def _member_fact(self, event: MemberFact) -> None:
         if event.member_id not in self._members:
+            if isinstance(event.fact, PortHeld):
+                self._end_first(own_name(event.member_id), event.fact)
             self._apply([event.member_id], event.fact)
             return
         if isinstance(event.fact, StartRequested) and not self._prepare_start(event.member_id):
@@ -315,6 +326,20 @@ class _Decision:
         if isinstance(event.fact, StopRequested):
             self._group = replace(self._group, rollout=rolling.without(self._group.rollout, event.member_id))
         self._apply([event.member_id], event.fact)
+
+    def _end_first(self, name: str, held: PortHeld) -> None:
+        """Give up a successor whose port does not become free while its member runs."""
+        successor = self._beside.get(name)
+        if successor is None or successor.incarnation != held.incarnation:
+            return
+        if held.holder != name and self._group.trial.is_open:
+            # The plan has released that member.
+            return
+        by_hand = name in self._group.rollout.under_way
+        rollout = rolling.again(self._group.rollout, name) if by_hand else self._group.rollout
+        self._group = replace(self._group, rollout=rollout, ends_first=True)
+        self._stop_beside(name, f"port {held.port} is in use, and cannot be shared")
+        self._apply([beside(name)], SpawnFailed(incarnation=held.incarnation, reason="the member ends first"))
 
     def _prepare_start(self, name: str) -> bool:
         """Return whether an operator may start a member; if so, the agent runs again in case it did not."""
@@ -342,7 +367,10 @@ class _Decision:
             for notice in sorted(notices, key=lambda each: order.index(each.member_id)):
                 self._handle_notice(notice)
         self._release_held()
-        self._advance_change()
+        if self._rules.is_one_off:
+            self._advance_one_off()
+        else:
+            self._advance_change()
         self._forget_ended()
         self._advance_rollout()
         if self._group.phase is Phase.RUNNING:
@@ -452,9 +480,7 @@ class _Decision:
         if self._group.held:
             return
         self._try_check()
-        followed = frozenset(name for name, other in self._beside.items() if other.wanted)
-        goals = trial.next_goals(self._group.trial, self._members, followed) or self._group.configured
-        self._start_with(goals)
+        goals = self._choose_goals()
         left, by_hand = self._group.rollout.left, self._group.rollout.reason
         # A member without a process serves no clients, so it may start at once.
         down = [name for name in left if self._members[name].state not in CHECKED]
@@ -462,8 +488,10 @@ class _Decision:
         self._apply(down, StartRequested(reason=by_hand))
         limit = self._rules.max_unavailable
         max_surge = 0 if self._group.ends_first else self._rules.max_surge
+        staying = self._group.trial.goal if self._group.trial.former is not None else goals
         choice = rolling.choose(
-            self._members,
+            # A member that has been given up, and that the change removes, must not hold up the others.
+            {name: each for name, each in self._members.items() if name in staying or each.state not in AT_REST},
             goals,
             limit,
             self._idle,
@@ -477,7 +505,8 @@ class _Decision:
         if not max_surge:
             rollout = rolling.unless_stuck(rollout, failed, limit)
         self._group = replace(self._group, rollout=rollout)
-        self._take_on(name for name in choice.replaced if goals.get(name) != self._group.configured.get(name))
+        left_to_change = self._group.trial.left()
+        self._take_on(n for n in choice.replaced if n in left_to_change and goals[n] != self._group.configured.get(n))
         for name, reason in choice.replaced.items():
             self._apply([name], ReplaceRequested(reason=reason, by_hand=reason == by_hand))
         for name, reason in choice.followed.items():
@@ -485,6 +514,29 @@ class _Decision:
         for name in choice.watched:
             self._members[name] = replace(self._members[name], idle_watched=True)
             self._effects.append(WatchIdle(member_id=name, incarnation=self._members[name].incarnation))
+
+    def _choose_goals(self) -> Mapping[str, str]:
+        """Return the fingerprint to which each member changes now, and start those that have no process."""
+        change = self._group.trial
+        if self._rules.is_one_off:
+            return self._keep(self._group.configured, self._members)
+        blocked = ports.find_blocked(self._group.ports, self._everyone) if self._group.ports else frozenset[str]()
+        if change.former is not None:
+            followed = frozenset(name for name, other in self._beside.items() if other.wanted)
+            goals = trial.choose_goals(change, self._members, followed=followed, blocked=blocked)
+            self._start_with(goals)
+            return goals
+        if not blocked:
+            return self._group.configured
+        outdated = rolling.outdated(self._members, self._group.configured)
+        if not self._beside and blocked.issuperset(outdated):
+            # Each has the port of the next one.
+            self._apply(outdated, ReplaceRequested(reason=rolling.CHANGED))
+        return self._keep(self._group.configured, blocked)
+
+    def _keep(self, goals: Mapping[str, str], names: Iterable[str]) -> Mapping[str, str]:
+        """Return goals by which these members keep their processes."""
+        return {**goals, **{name: self._members[name].fingerprint for name in names if name in self._members}}
 
     def _rest_job(self) -> None:
         """Keep a job from starting for any other reason than a run that is due."""
@@ -531,28 +583,58 @@ class _Decision:
     # A changed specification, and the successors beside members
 
     def _use_trial(self, changed: Trial) -> None:
-        if changed is not self._group.trial:
-            configured = changed.configured if changed.goal else self._group.configured
-            self._group = replace(self._group, trial=changed, configured=configured)
+        if changed is (before := self._group.trial):
+            return
+        self._group = replace(self._group, trial=changed)
+        if changed.former is not None and changed.taken is not before.taken:
+            self._configure(
+                changed.configured, added="added to the configuration", gone=changed.stopped or "no longer configured"
+            )
 
     def _goal_of(self, name: str) -> str:
         """Return the fingerprint that a successor of a member gets."""
         change = self._group.trial
-        return change.goal[name] if name in change.left() else self._group.configured[name]
+        return change.goal[name] if change.is_open and name in change.left() else self._group.configured[name]
 
     def _take_on(self, names: Iterable[str]) -> None:
         """Give members the new specification; their processes end now, or they have none."""
         if names := list(names):
-            self._use_trial(trial.taken_by(self._group.trial, names, self._now, is_proven=False))
+            self._use_trial(trial.take(self._group.trial, names, self._now, is_proven=False))
 
     def _start_with(self, goals: Mapping[str, str]) -> None:
-        """Let members without a process start with the new specification, as it may be the remedy."""
-        waiting = {MemberState.PENDING, MemberState.BACKING_OFF, MemberState.FAILED, MemberState.STOPPED}
-        changed = [name for name, goal in goals.items() if goal != self._group.configured.get(name)]
-        down = [name for name in changed if self._members[name].state in waiting and name not in self._beside]
-        self._take_on(down)
-        again = [name for name in down if self._members[name].state is not MemberState.PENDING]
-        self._apply(again, StartRequested(reason=rolling.CHANGED))
+        """Let new members, and those without a process, start with the new specification."""
+        configured = self._group.configured
+        changed = (name for name, goal in goals.items() if goal != configured.get(name) and name not in self._beside)
+        self._start_anew([name for name in changed if name not in configured or self._members[name].state not in LIVE])
+
+    def _start_anew(self, names: list[str]) -> None:
+        known = [name for name in names if name in self._members]
+        self._take_on(names)
+        down = [name for name in known if self._members[name].state not in LIVE]
+        self._apply(down, StartRequested(reason=rolling.CHANGED))
+
+    def _advance_one_off(self) -> None:
+        """Judge the runs of a one-off step, and start or stop them for a change."""
+        if self._group.phase is Phase.STOPPING:
+            return
+        self._use_trial(one_off.judge(self._group.trial, self._members))
+        change, configured = self._group.trial, self._group.configured
+        if configured and one_off.have_completed(configured, self._members):
+            self._group = replace(self._group, has_completed=True)
+        limit_s = self._rules.max_run_s
+        late = [name for name, at in one_off.list_deadlines(change, self._members, limit_s).items() if at <= self._now]
+        self._apply(late, StopRequested(reason=f"took longer than maxRunSeconds ({limit_s:g} s)"))
+        if due := one_off.find_due(change, self._members):
+            self._run_again()
+            self._start_anew(due)
+            return
+        for name, fingerprint in configured.items():
+            if name in self._members and one_off.has_failed_for_other(self._members[name], fingerprint):
+                self._run_again()
+                if self._group.has_completed:
+                    self._members[name] = one_off.restore(self._members[name], self._now)
+                else:
+                    self._apply([name], StartRequested(reason=rolling.CHANGED))
 
     def _start_successor(self, name: str, reason: str) -> None:
         """Start a process that takes the place of a member as soon as it serves."""
@@ -593,20 +675,23 @@ class _Decision:
 
     def _judge_check(self, name: str, tried: Member) -> None:
         change, member = self._group.trial, self._members.get(name)
-        fault = trial.fault_of(tried)
-        if fault and change.tries_check:
-            self._use_trial(trial.failed(change, name, f"the changed health check fails: {tried.check or fault}"))
-            self._stop_beside(name, "the previous health check continues")
-        elif not change.tries_check or member is None or member.process != tried.process:
+        failure = trial.find_failure(tried)
+        if member is None or member.process is None or (tried.process is not None and member.process != tried.process):
             self._stop_beside(name, "the health check need not be tried any more")
-        elif tried.state in UP and self._now >= tried.since + self._rules.settle_s:
-            self._use_trial(replace(change, is_proven=True))
-            self._stop_beside(name, "the new health check is right")
+        elif failure and change.tries_check:
+            self._use_trial(trial.fail(change, name, f"the changed health check fails: {tried.check or failure}"))
+            self._stop_beside(name, "the previous health check continues")
+        elif not change.tries_check:
+            is_right = change.is_proven and change.has_new_check
+            self._stop_beside(name, f"the health check {'is right' if is_right else 'need not be tried any more'}")
 
     def _advance_change(self) -> None:
         """Let successors that serve take over, and stop the change if a new process has failed."""
-        change = trial.judged(self._group.trial, self._members, self._now, self._rules.settle_s)
+        change = trial.judge(self._group.trial, self._members, self._beside, self._now, self._rules.settle_s)
         self._use_trial(change)
+        if change.is_open and self._group.phase is Phase.GAVE_UP and trial.count_missing(change, self._members):
+            # The change may be the remedy.
+            self._run_again()
         for name, other in list(self._beside.items()):
             member = self._members.get(name)
             # A successor gets a number of its own with its start.
@@ -622,15 +707,7 @@ class _Decision:
             self._stop_beside(name, "the member is no longer configured")
             return
         change, by_hand = self._group.trial, name in self._group.rollout.under_way
-        verdict = successors.judged(
-            successor,
-            member,
-            change,
-            goal=self._goal_of(name),
-            by_hand=by_hand,
-            now=self._now,
-            settle_s=self._rules.settle_s,
-        )
+        verdict = successors.judged(successor, member, change, goal=self._goal_of(name), by_hand=by_hand)
         match verdict.fate:
             case Fate.WAITS:
                 return
@@ -638,13 +715,9 @@ class _Decision:
                 self._switch(name)
             case Fate.NOT_NEEDED:
                 self._stop_beside(name, verdict.reason)
-            case Fate.BLOCKED:
-                rollout = rolling.again(self._group.rollout, name) if by_hand else self._group.rollout
-                self._group = replace(self._group, rollout=rollout, ends_first=True)
-                self._stop_beside(name, f"{verdict.reason}; the member ends first")
             case Fate.FAILED:
-                if name in change.left():
-                    self._use_trial(trial.failed(change, name, verdict.reason))
+                if change.is_open and name in change.left():
+                    self._use_trial(trial.fail(change, name, verdict.reason))
                 if by_hand:
                     why = f"{name} did not serve after its restart: {verdict.reason}"
                     self._group = replace(self._group, rollout=rolling.aborted(self._group.rollout, why))
@@ -660,8 +733,8 @@ class _Decision:
         former, successor = self._members[name], self._beside[name]
         self._members[name] = replace(successor, member_id=name)
         self._beside[name] = replace(former, member_id=beside(name))
-        if name in self._group.trial.left():
-            self._use_trial(trial.taken_by(self._group.trial, [name], self._now, is_proven=True))
+        if self._group.trial.is_open and name in self._group.trial.left():
+            self._use_trial(trial.take(self._group.trial, [name], self._now, is_proven=True))
         self._effects.append(SwitchProcesses(member_id=name))
         if self._rules.probed:
             self._effects.append(StartProbe(member_id=name, incarnation=successor.incarnation))
@@ -673,6 +746,10 @@ class _Decision:
         self._stop_beside(name, "its successor serves")
 
     def _note_settling(self) -> None:
-        at = trial.settles_at(self._group.trial, self._members, self._beside, self._rules.settle_s)
+        change = self._group.trial
+        if self._rules.is_one_off:
+            at = min(one_off.list_deadlines(change, self._members, self._rules.max_run_s).values(), default=None)
+        else:
+            at = trial.find_settle_time(change, self._members, self._beside, self._rules.settle_s)
         if at != self._group.settles_at:
             self._group = replace(self._group, settles_at=at)

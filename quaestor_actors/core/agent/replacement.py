@@ -30,6 +30,8 @@ def starts_after(group: Group, exits: Mapping[str, ProcessExited], now: float, r
         and not group.held
         and not group.rollout.is_active
         and not group.beside
+        and group.trial.former is None
+        and not rules.is_one_off
         and _are_few(group, len(exits), now, rules)
         and all(_restarts(group, group.members.get(name), exit_, now, rules) for name, exit_ in exits.items())
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quaestor_actors.core.agent.one_off import DEFAULT_LIMIT_S
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import MemberRules
 from quaestor_actors.core.probe import ProbeKind
@@ -42,21 +43,30 @@ def rules_of(agent: AgentSpec, cluster: ClusterSpec, *, processors: int) -> Memb
         max_surge=max_surge_of(agent),
         settle_s=agent.recycling.settle_s,
         is_job=agent.job is not None,
+        max_run_s=agent.max_run_s or DEFAULT_LIMIT_S,
     )
 
 
 def max_surge_of(agent: AgentSpec) -> int:
-    """Return how many members of an agent may have a successor beside them.
+    """Return how many members of an agent may have a successor beside them."""
+    return 0 if explain_no_successor(agent) else agent.recycling.max_surge or agent.recycling.max_unavailable
+
+
+def explain_no_successor(agent: AgentSpec) -> str:
+    """Return why the members of an agent stop before their next processes start; empty: they get successors.
 
     Two processes at the same time may do harm: floating members run once in all hosts together, a store has its data
-    for itself, and a job would be done twice. Without a health check a successor proves nothing.
+    for itself, and a task would be done twice. Without a health check a successor proves nothing.
     """
-    if agent.never_run_twice or agent.floating is not None or agent.agent_type == KEY_VALUE_STORE:
-        return 0
-    if agent.recycling.max_surge is not None:
-        return agent.recycling.max_surge
-    is_server = agent.probe.kind is not ProbeKind.NONE and agent.restart.type is RestartType.PERMANENT
-    return agent.recycling.max_unavailable if is_server else 0
+    is_default = agent.recycling.max_surge is None
+    reasons = (
+        (agent.never_run_twice or agent.agent_type == KEY_VALUE_STORE, "it must never run twice"),
+        (agent.floating is not None, "it floats"),
+        (agent.recycling.max_surge == 0, "maxSurge is 0"),
+        (is_default and agent.probe.kind is ProbeKind.NONE, "it has no health check"),
+        (is_default and agent.restart.type is not RestartType.PERMANENT, f"its restart is {agent.restart.type.value}"),
+    )
+    return next((reason for holds, reason in reasons if holds), "")
 
 
 def registrations_of(agent: AgentSpec, port: int, incarnation: int) -> tuple[Registration, ...]:

@@ -8,7 +8,7 @@ from enum import StrEnum
 from types import MappingProxyType
 
 from quaestor_actors.core.agent.rolling import BY_HAND, Rollout
-from quaestor_actors.core.agent.trial import Trial
+from quaestor_actors.core.agent.trial import Stage, Trial
 from quaestor_actors.core.member.state import Fact, Member, own_name
 
 
@@ -48,8 +48,12 @@ class Group:
     ends. Their `member_id` is that of `core.member.state.beside`."""
     trial: Trial = field(default_factory=Trial)
     """The last change of the specification."""
+    ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
+    """The fixed port of each member in the newest specification."""
     ends_first: bool = False
-    """Whether members end before their successors start, because both need the same port or lock."""
+    """Whether members end before their successors start, because a port is not free until then."""
+    has_completed: bool = False
+    """All members of a one-off step have completed once since the cluster's start."""
     settles_at: float | None = None
     """When the trial has to be judged again; None: only events change anything."""
     is_kept: bool = False
@@ -119,8 +123,15 @@ class MembersReconfigured:
     """The reason for members that stop, for people."""
     change: int = 0
     """The number of the change that brings the specification; 0: members take it on without a trial."""
-    former: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
-    """The fingerprints of the last good specification; without any, there is no trial."""
+    former: Mapping[str, str] | None = None
+    """The fingerprints of the last good specification, empty for a new agent; None: there is no trial."""
+    stage: Stage = Stage.REPLACE
+    released: frozenset[str] = frozenset()
+    """As in `Trial`."""
+    stopped: str = ""
+    """Why the change has stopped; empty: it has not."""
+    ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
+    """The fixed port of each member."""
     most: int | None = None
     """How many members may take on the new specification; None: all."""
     has_new_check: bool = False
@@ -133,6 +144,9 @@ class MembersReconfigured:
             number=self.change,
             goal=self.configured,
             former=self.former,
+            stage=self.stage,
+            released=self.released,
+            stopped=self.stopped,
             most=self.most,
             has_new_check=self.has_new_check,
         )

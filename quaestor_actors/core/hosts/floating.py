@@ -28,30 +28,10 @@ def _granted(agent: AgentSpec, slots: Mapping[Slot, int]) -> AgentSpec:
     return replace(agent, numbers=tuple(slot.number for slot in mine), tokens=tuple(slots[slot] for slot in mine))
 
 
-def reconfigured(
-    agent: AgentSpec,
-    *,
-    change: int = 0,
-    former: AgentSpec | None = None,
-    most: int | None = None,
-    has_new_check: bool = False,
-) -> MembersReconfigured:
-    """Return the event by which an agent's group learns of a new specification.
-
-    Args:
-        agent: the specification.
-        change: the number of the change that brings it; 0: there is no trial.
-        former: the last good one; None: there is none.
-        most: how many members may take on the new one; None: all.
-        has_new_check: whether the health of members is checked in another way than before.
-    """
-    event = MembersReconfigured(
-        configured=fingerprints(agent),
-        change=change,
-        former=fingerprints(former) if former else {},
-        most=most,
-        has_new_check=has_new_check,
-    )
+def reconfigured(agent: AgentSpec) -> MembersReconfigured:
+    """Return the event by which an agent's group learns of a new specification, without a trial."""
+    ports = {name: agent.ports[number - 1] for name, number in agent.members.items()} if agent.ports else {}
+    event = MembersReconfigured(configured=fingerprints(agent), ports=ports)
     if agent.floating is None:
         return event
     return replace(event, added="placed on this host", gone="no longer placed on this host")

@@ -44,6 +44,7 @@ from quaestor_actors.core.member.state import (
     MemberRules,
     MemberState,
     MemoryMeasured,
+    PortHeld,
     ProcessExited,
     RegisterMember,
     ReplaceRequested,
@@ -74,7 +75,7 @@ RECYCLING_SPREAD = 0.1
 
 _WITHOUT_PROCESS: Final[dict[str, Any]] = {"process": None, "foreign": False}
 _FORGIVEN: Final[dict[str, Any]] = {"failures": 0, "failing_since": None, "failed_starts": 0}
-_FORGOTTEN: Final[dict[str, Any]] = {**_FORGIVEN, "cause": "", "failed_at": None}
+_FORGOTTEN: Final[dict[str, Any]] = {**_FORGIVEN, "cause": "", "failed_at": None, "has_failed_run": False}
 _AS_ASKED = "killed by SIGTERM"
 """The end of a process that was asked to end, and did so at once."""
 
@@ -110,6 +111,8 @@ def decide(member: Member, fact: Fact, now: float, rules: MemberRules, draw: flo
             return _spawned(member, fact, now, rules, draw)
         case StrangerFound():
             return _stranger_found(member, fact, now, rules, draw)
+        case PortHeld():
+            return _port_held(member, fact, rules), ()
         case SpawnFailed():
             return _spawn_failed(member, fact, now, rules, draw)
         case ProcessExited():
@@ -196,6 +199,10 @@ def _spawned(member: Member, fact: Spawned, now: float, rules: MemberRules, draw
     if not _awaits_process(member, fact.incarnation):
         return member, ()
     running = replace(member, process=fact.process, port=fact.port)
+    if member.check and member.state is MemberState.STARTING:
+        # It has waited for its port.
+        reason = member.reason.removesuffix(f"; {member.check}")
+        running = _enter(running, member.state, reason, now, now + rules.startup_deadline_s, check="")
     if member.state is MemberState.STOPPING:
         # The stop was requested during the start, so the new process has to end.
         return _kill(running, now) if member.forced else _terminate(running, now, rules)
@@ -214,6 +221,15 @@ def _stranger_found(member: Member, fact: StrangerFound, now: float, rules: Memb
         return _after_end(member, taken, now, rules, draw)
     found = replace(member, process=fact.process, port=fact.port, foreign=True, reason=taken)
     return found, (StartProbe(member_id=member.member_id, incarnation=member.incarnation),)
+
+
+def _port_held(member: Member, fact: PortHeld, rules: MemberRules) -> Member:
+    """Give the member that has the port the time to stop."""
+    if member.state is not MemberState.STARTING or not _awaits_process(member, fact.incarnation):
+        return member
+    deadline = member.since + rules.drain_s + rules.shutdown_deadline_s + rules.startup_deadline_s
+    waits = f"waits for port {fact.port}, which {fact.holder} has"
+    return replace(member, deadline=deadline, check=waits, reason=f"{member.reason}; {waits}")
 
 
 def _spawn_failed(member: Member, fact: SpawnFailed, now: float, rules: MemberRules, draw: float) -> Step:
@@ -498,7 +514,9 @@ def _unhealthy(member: Member, reason: str, now: float, rules: MemberRules, draw
 
 def _stop_requested(member: Member, fact: StopRequested, now: float, rules: MemberRules) -> Step:
     forced = member.forced or fact.force
-    member = replace(member, wanted=False, planned=False, forced=forced, afterwards=fact.afterwards)
+    member = replace(
+        member, wanted=False, planned=False, forced=forced, afterwards=fact.afterwards, has_failed_run=False
+    )
     match member.state:
         case MemberState.PENDING | MemberState.BACKING_OFF | MemberState.FAILED:
             return _enter(member, fact.afterwards, fact.reason, now, None), _end_remains(member)
@@ -596,7 +614,7 @@ def _exited(member: Member, fact: ProcessExited, now: float, rules: MemberRules,
     reason = fact.reason
     if was_asked:
         reason = member.reason if fact.reason == _AS_ASKED else f"{member.reason}; {fact.reason}"
-    if member.wanted and not member.planned and not fact.normal:
+    if (member.wanted or rules.is_one_off) and not member.planned and not fact.normal:
         reason = _with_output(reason, fact, was_asked=was_asked)
     if not was_asked and _is_daemon(member, fact, now, rules):
         # Without the end of the daemon, each restart would leave one more.
@@ -631,7 +649,7 @@ def _after_end(
         return _enter(member, MemberState.PENDING, member.reason, now, None, planned=False, **_WITHOUT_PROCESS), effects
     if rules.restart is RestartType.TEMPORARY or (rules.restart is RestartType.TRANSIENT and normal):
         done = f"{reason}; not restarted, because its restart type is {rules.restart.value}"
-        failed: dict[str, Any] = {} if normal else {"cause": reason, "failed_at": now}
+        failed: dict[str, Any] = {} if normal else {"cause": reason, "failed_at": now, "has_failed_run": True}
         stopped = _enter(
             member, MemberState.STOPPED, done, now, None, wanted=False, completed=normal, **failed, **_WITHOUT_PROCESS
         )

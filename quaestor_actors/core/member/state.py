@@ -78,6 +78,10 @@ class MemberRules:
     """How long the first member with a changed specification must serve before the others follow."""
     is_job: bool = False
     """The member runs only when `core.job.runs` says so."""
+    is_one_off: bool = False
+    """Other agents wait until it has completed: see `core.agent.one_off`."""
+    max_run_s: float = 3600.0
+    """How long it may then run in a change."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -140,11 +144,19 @@ class Member:
     """Why the current process is replaced as soon as it is idle."""
     idle_watched: bool = False
     """A `BecameIdle` was requested for the current process."""
+    has_failed_run: bool = False
+    """It is stopped because its process has failed, and its restart type is `temporary`."""
 
     @property
     def restarts(self) -> int:
         """How many processes have replaced an earlier one since the member was created."""
         return max(0, self.incarnation - self.retired - 1)
+
+    @property
+    def is_stopped_by_hand(self) -> bool:
+        """Whether it was told to stop, and has neither done its work nor failed."""
+        has_ended_itself = self.completed or self.has_failed_run
+        return self.configured and not self.wanted and self.afterwards is MemberState.STOPPED and not has_ended_itself
 
     @property
     def pid(self) -> int | None:
@@ -257,6 +269,16 @@ class StrangerFound:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class PortHeld:
+    """No process was started yet, because a member of this cluster has the port. The start follows when it is free."""
+
+    incarnation: int
+    port: int
+    holder: str
+    """The name of that member."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class SpawnFailed:
     """The process of this incarnation could not be started."""
 
@@ -330,6 +352,7 @@ Fact = (
     | RulesChanged
     | Spawned
     | StrangerFound
+    | PortHeld
     | SpawnFailed
     | ProcessExited
     | HealthReported

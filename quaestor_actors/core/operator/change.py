@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from enum import StrEnum
 from math import ceil
 
 from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.core.hosts.selector import named
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
-from quaestor_actors.core.tree.cluster_agents import AgentReport
 
 _WHOLE = 100
 _CANARY = re.compile(r"([0-9]{1,4}) ?(%?)")
@@ -55,6 +56,34 @@ def typed_canary(text: str) -> Canary:
     return canary
 
 
+class StepKind(StrEnum):
+    """What the agents of a step do."""
+
+    RUN = "run"
+    """One-off steps run to their end."""
+    PROVE = "prove"
+    """A new process of each serves for the settling time."""
+    REPLACE = "replace"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChangeStep:
+    """What happens at the same time. The next step begins when all agents of this one have finished."""
+
+    kind: StepKind
+    agents: tuple[str, ...]
+    released: tuple[str, ...] = ()
+    """Members that stop first, because the agents need their ports or their data."""
+
+
+def describe_steps(steps: Sequence[ChangeStep]) -> tuple[str, ...]:
+    """Return steps for people, with the commit that follows them."""
+    titles = [
+        f"{f'stop {named(step.released)}; ' if step.released else ''}{step.kind} {named(step.agents)}" for step in steps
+    ]
+    return (*titles, "commit") if titles else ()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Change:
     """A configuration on trial."""
@@ -62,9 +91,17 @@ class Change:
     number: int
     """Its number in the history."""
     former: ClusterSpec | None
-    """The last good specification; None: there is none, and every member takes on the new one at once."""
+    """The last good specification, as it is scaled; None: there is none, and every member takes on the new one."""
     canary: Canary | None = None
     """None: all members take it on."""
+    steps: tuple[ChangeStep, ...] = ()
+    failure: str = ""
+    """Why it is paused; empty: it is not."""
+
+
+def edit_former(change: Change | None, edit: Callable[[ClusterSpec], ClusterSpec]) -> Change | None:
+    """Return a change with another last good specification, if it has one."""
+    return change if change is None or change.former is None else replace(change, former=edit(change.former))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,17 +113,3 @@ class Verdict:
     """Why it has stopped; empty: it is good."""
     is_canary: bool = False
     """Only the canaries have proven it."""
-
-
-def verdict_on(change: Change, reports: Mapping[str, AgentReport]) -> Verdict | None:
-    """Return the verdict on a change; None: it is still on trial.
-
-    Args:
-        change: the change.
-        reports: the last report of each agent that keeps members.
-    """
-    current = [each for each in reports.values() if each.change == change.number]
-    if fault := next((each.change_stopped for each in current if each.change_stopped), ""):
-        return Verdict(number=change.number, fault=fault)
-    is_over = len(current) == len(reports) and not any(each.is_changing or each.to_replace for each in current)
-    return Verdict(number=change.number, is_canary=change.canary is not None) if is_over else None

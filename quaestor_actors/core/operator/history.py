@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import Final
 
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator.change import Canary
+from quaestor_actors.core.operator.change import Canary, ChangeStep
 
 SAVED: Final = "the files were saved"
 """How a configuration has come that the file watch found."""
@@ -59,6 +59,8 @@ class Entry:
     """None: it is on trial."""
     set_aside: int | None = None
     """The configuration of the files, if a person has gone back from it to this one; None: the files have this one."""
+    steps: tuple[ChangeStep, ...] | None = None
+    """Its steps before the commit; None: version 0.2.0 has written it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

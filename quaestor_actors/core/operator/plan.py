@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -110,13 +110,13 @@ def _in_order_of(old: AgentSpec, new: AgentSpec) -> AgentSpec:
 
 def summed_up(actions: Iterable[Action]) -> tuple[Action, ...]:
     """Return actions for people: one for all members of an agent that change alike, if there are more than a few."""
-    alike: dict[tuple[str, str, str], list[Action]] = {}
+    alike: dict[tuple[str, str, str, str], list[Action]] = {}
     for action in actions:
         agent, _, number = action.subject.rpartition("/")
-        alike.setdefault((agent or number, action.verb, action.detail), []).append(action)
+        alike.setdefault((agent or number, action.verb, action.detail, action.effect), []).append(action)
     return tuple(
         each
-        for (agent, _, _), group in alike.items()
+        for (agent, *_), group in alike.items()
         for each in ([_of_members(agent, group)] if len(group) > _LISTED else group)
     )
 
@@ -124,20 +124,6 @@ def summed_up(actions: Iterable[Action]) -> tuple[Action, ...]:
 def _of_members(agent: str, group: Sequence[Action]) -> Action:
     numbers = ranges(sorted(int(action.subject.rpartition("/")[2]) for action in group))
     return replace(group[0], subject=f"{agent}/{numbers} ({len(group)} members)")
-
-
-def as_carried_out(plan: Plan, stopped: Container[str]) -> Plan:
-    """Return the plan with other words for stopped members: they are not replaced, and change at their next start."""
-    later = "it is stopped, and changes at its next start"
-    return replace(
-        plan,
-        actions=tuple(
-            replace(action, verb="change", detail=f"{action.detail}; {later}")
-            if action.verb == "replace" and action.subject in stopped
-            else action
-            for action in plan.actions
-        ),
-    )
 
 
 def former_agents(old: ClusterSpec, new: ClusterSpec, former: Iterable[AgentSpec] = ()) -> tuple[AgentSpec, ...]:

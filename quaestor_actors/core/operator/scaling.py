@@ -36,6 +36,19 @@ def scaled(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec | Unsc
     return replace(spec, agents=agents, scaled=tuple(sorted(configured.items())))
 
 
+def unscale(spec: ClusterSpec) -> ClusterSpec:
+    """Return the specification with the numbers of members of its files."""
+    counts = dict(spec.scaled)
+    agents = (replace(each, process_count=counts.get(each.agent_type, each.process_count)) for each in spec.agents)
+    return replace(spec, agents=tuple(agents), scaled=()) if counts else spec
+
+
+def scale_if_possible(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec:
+    """Return the specification with this number of members, or as it is if it cannot have them."""
+    after = scaled(spec, agent_type, count)
+    return spec if isinstance(after, Unscalable) else after
+
+
 def _why_not(agent: AgentSpec, count: int) -> str | None:
     name = agent.agent_type
     if agent.is_builtin_balancer:

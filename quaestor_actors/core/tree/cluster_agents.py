@@ -11,9 +11,11 @@ from graphlib import TopologicalSorter
 from types import MappingProxyType
 from typing import Any, assert_never
 
+from quaestor_actors.core.agent import one_off, trial
 from quaestor_actors.core.agent.rolling import outdated
 from quaestor_actors.core.agent.state import Group, Phase
-from quaestor_actors.core.member.state import MemberState
+from quaestor_actors.core.agent.trial import Stage
+from quaestor_actors.core.member.state import AT_REST, LIVE, MemberState
 from quaestor_actors.core.restart import AutoShutdown, Intensity, Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, Condition
 from quaestor_actors.core.tree.user_actor_hosts import actors_here
@@ -37,8 +39,16 @@ class AgentReport:
     """The number of the last change of the specification; 0: there was none with a trial."""
     change_stopped: str = ""
     """Why that change has stopped; empty: it has not."""
-    is_changing: bool = False
-    """Whether more members take it on, or have still to prove it."""
+    finished: Stage = Stage.WAIT
+    """The last stage of that change that the agent has finished."""
+    is_limited: bool = False
+    """Whether that is with canaries alone."""
+    has_processes: bool | None = None
+    """Whether any member has a process, or gets the next one by itself; None: not known yet."""
+    at_rest: str = ""
+    """A member that needs a person to run again, with the reason; empty: there is none."""
+    lack: str = ""
+    """What the machine lacks for members to start."""
     affected: int = 0
     """How many members the change concerns while it is on trial."""
     changed: int = 0
@@ -145,34 +155,43 @@ def _actor(spec: ActorSpec, known: Agent | None) -> Agent:
     return replace(known or Agent(), open=True, noun="actor", essential=spec.essential)
 
 
-def report_of(group: Group) -> AgentReport:
+def report_of(group: Group, *, is_one_off: bool = False) -> AgentReport:
     """Return what an agent reports to the root about its members."""
-    if group.phase is Phase.WAITING:
+    fields = _replacement_fields(group, is_one_off=is_one_off)
+    if group.phase is Phase.WAITING or (not group.configured and group.trial.left()):
         # Any members are left over from before, and the configured ones may not be known yet.
-        return AgentReport(phase=group.phase, reason=group.reason, **_replacement_fields(group))
+        return AgentReport(phase=group.phase, reason=group.reason, **fields)
     configured = [member for name, member in group.members.items() if name in group.configured]
     reached = {
         Condition.STARTED: all(m.process is not None or m.foreign or m.completed for m in configured),
         Condition.SERVING: all(m.state is MemberState.SERVING for m in configured),
-        Condition.COMPLETED: all(m.completed for m in configured),
+        # While it runs for a change, old members go on depending on its last run.
+        Condition.COMPLETED: all(m.completed for m in configured) or (group.has_completed and group.trial.is_open),
     }
     met = frozenset(condition for condition, is_met in reached.items() if is_met)
-    return AgentReport(phase=group.phase, reason=group.reason, reached=met, **_replacement_fields(group))
+    at_rest = next((f"{m.member_id}: {m.reason}" for m in configured if m.state in AT_REST and not m.completed), "")
+    return AgentReport(phase=group.phase, reason=group.reason, reached=met, at_rest=at_rest, **fields)
 
 
-def _replacement_fields(group: Group) -> dict[str, Any]:
+def _replacement_fields(group: Group, *, is_one_off: bool) -> dict[str, Any]:
     change = group.trial
-    coming = change.left() if change.most is None else []
-    wanted = [member for name, member in group.members.items() if name in group.configured and member.wanted]
-    is_unproven = bool(wanted) and not change.is_proven and (change.affected or change.tries_check or not change.former)
-    to_replace = {*group.rollout.left, *group.rollout.under_way, *outdated(group.members, group.configured), *coming}
+    left = change.left() if change.most is None and (change.is_open or not is_one_off) else []
+    coming = (name for name in left if name in group.members and not group.members[name].is_stopped_by_hand)
+    old = [] if is_one_off else outdated(group.members, group.configured)
+    to_replace = {*group.rollout.left, *group.rollout.under_way, *old, *coming}
+    if is_one_off:
+        finished = one_off.find_finished(change)
+    else:
+        finished = change.stage if group.phase is Phase.DONE else trial.find_finished(change, group.members)
     return {
         "to_replace": tuple(name for name in group.members if name in to_replace),
         "aborted": group.rollout.aborted,
         "rolling_restarts": group.rollout.number,
         "change": change.number,
         "change_stopped": change.stopped,
-        "is_changing": change.is_open and bool(change.missing or change.attempts or is_unproven),
+        "finished": finished,
+        "is_limited": change.most is not None,
+        "has_processes": any(each.state in LIVE or each.state is MemberState.BACKING_OFF for each in group.everyone),
         "affected": change.affected,
         "changed": sum(map(change.is_had_by, group.members.values())),
         "settles_at": group.settles_at,

@@ -9,7 +9,6 @@ from pathlib import Path
 from quaestor_actors.actors.messages.configuration import ConfigurationWanted
 from quaestor_actors.adapters.records import configuration_files
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, matches, usual_name
-from quaestor_actors.core.operator import plan
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.files import bounded
@@ -28,6 +27,17 @@ class Asked:
     """None: it cannot be used."""
     refusal: str = ""
     """The reason, for people."""
+    files: Mapping[Path, bytes] = field(default_factory=dict)
+    """Those that have come from another host."""
+
+    def write_files(self) -> str:
+        """Write the files that have come along; return why that has failed, or nothing."""
+        try:
+            if self.files:
+                bounded.write(next(iter(self.files)).parent, configuration_files.write, self.files)
+        except OperationError as error:
+            return str(error)
+        return ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,24 +93,20 @@ class AskedChanges:
             raise OperationError(watch.refusal)
         self._readings.append(_Reading(wanted=wanted, wish=wish, watch=watch, files=files))
 
-    def ended(self, running: ClusterSpec) -> Iterator[Asked]:
-        """Yield the requests whose configurations have been read, and write their files if the cluster can use them.
+    def ended(self, running: Callable[[], ClusterSpec]) -> Iterator[Asked]:
+        """Yield the requests whose configurations have been read.
 
         Args:
-            running: the present specification.
+            running: returns the present specification, which each request may change.
         """
         for reading in [each for each in self._readings if each.watch.is_read()]:
             self._readings.remove(reading)
-            spec = reading.watch.finish(running)
-            refusal = reading.watch.refusal if spec is None else plan.diff(running, spec).refusal
-            if not refusal and reading.files and spec is not None and spec.origin is not None:
+            spec = reading.watch.finish(running())
+            refusal = reading.watch.refusal if spec is None else ""
+            if reading.files and spec is not None and spec.origin is not None:
                 refusal = _misfit(reading.files, spec.origin)
-            if not refusal and not reading.wanted.request.only_plans and reading.files:
-                try:
-                    bounded.write(next(iter(reading.files)).parent, configuration_files.write, reading.files)
-                except OperationError as error:
-                    refusal = str(error)
-            yield Asked(wanted=reading.wanted, wish=reading.wish, spec=None if refusal else spec, refusal=refusal or "")
+            spec = None if refusal else spec
+            yield Asked(wanted=reading.wanted, wish=reading.wish, spec=spec, refusal=refusal, files=reading.files)
 
     def cancel(self) -> None:
         """Give up all readings."""

@@ -5,7 +5,7 @@ The launcher notes each of them in the history, so its successor goes on from th
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -14,9 +14,11 @@ from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.adapters.machine.user_name import user_name
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.history import NAME, History
+from quaestor_actors.core.change.planning import Planned, plan_steps
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator import plan
-from quaestor_actors.core.operator.change import Canary, Change, Verdict
+from quaestor_actors.core.hosts.selector import named
+from quaestor_actors.core.operator import plan, scaling
+from quaestor_actors.core.operator.change import Canary, Change, ChangeStep, StepKind, Verdict
 from quaestor_actors.core.operator.history import Entry, Past, Result
 from quaestor_actors.core.operator.secret_values import select_secrets
 from quaestor_actors.core.spec import ApplyChanges, ClusterSpec, FailedChange
@@ -45,6 +47,17 @@ def _out_of_force(past: Past) -> Entry | None:
     return None if latest is past.in_force else latest
 
 
+def _plan_unseen(former: ClusterSpec | None, spec: ClusterSpec) -> Planned:
+    """Return the plan of a launcher that has heard nothing of its members yet."""
+    if former is None:
+        return Planned(plan=plan.Plan())
+    return plan_steps(former, spec, {})
+
+
+def _describe(planned: Planned) -> tuple[str, ...]:
+    return tuple(map(str, plan.summed_up(planned.plan.actions)))
+
+
 class Changes:
     """The history of one cluster, with the specifications that the launcher needs of it."""
 
@@ -68,7 +81,7 @@ class Changes:
         self._entry: Entry | None = None
         """The last configuration; None: the cluster has no files."""
         self._good: ClusterSpec | None = None
-        """The last good specification."""
+        """The last good specification, as its files have it."""
         self._good_entry: Entry | None = None
         self._aside: Entry | None = None
         """The configuration of the files, if it has failed or a person has gone back from it; None: it is in force."""
@@ -173,7 +186,13 @@ class Changes:
         else:
             self._good_entry = former
             self._good = None if former is None else read_former(former.configuration)
-            self.change = Change(number=entry.number, former=self._good, canary=entry.canary)
+            self.change = Change(
+                number=entry.number,
+                former=self._good,
+                canary=entry.canary,
+                steps=_plan_unseen(self._good, spec).steps if entry.steps is None else entry.steps,
+                failure=entry.reason if entry.result is Result.PAUSED else "",
+            )
             self._note_difference(entry)
         self._keep_secrets(spec)
         return spec
@@ -188,7 +207,7 @@ class Changes:
             self._aside = None
         trial = self.change or Change(number=entry.number, former=None)
         wish = Wish(by=user_name(), how="launched", canary=trial.canary, is_rollback=self._aside is not None)
-        self._add(spec, wish, former=trial.former, actions=(what,))
+        self._add(spec, wish, former=trial.former, actions=(what,), steps=_plan_unseen(trial.former, spec).steps)
 
     def _start_changed(
         self,
@@ -215,14 +234,25 @@ class Changes:
         # Without a trial, too, the last good one stays the way back until this one has proven itself.
         if best is not None and good is not None and (is_trial or plan.diff(spec, good).refusal is None):
             self._good, self._good_entry = good, self._accepted(best)
-        self._add(spec, Wish(by=user_name(), how="launched"), former=self._good if is_trial else None)
+        former = self._good if is_trial else None
+        planned = _plan_unseen(former, spec)
+        wish = Wish(by=user_name(), how="launched")
+        self._add(spec, wish, former=former, actions=_describe(planned), steps=planned.steps)
         return spec
+
+    def read_recent(self, read_former: ReadFormer) -> Iterator[ClusterSpec]:
+        """Yield the specifications whose members the last commit or rollback had to stop."""
+        past = self._read()
+        numbers = {each for entry in past.entries[-2:] for each in (entry.number, entry.former)}
+        for entry in past.entries:
+            if entry.number in numbers and (spec := read_former(entry.configuration)) is not None:
+                yield spec
 
     def _accepted(self, entry: Entry) -> Entry:
         """Return an entry as good: if none was proven yet, the one in force is the best that there is."""
         if entry.result is Result.GOOD:
             return entry
-        return self._history.judge(entry, Result.GOOD, "no other one was good before the next one came")
+        return self._history.judge(entry, Result.GOOD, "it was not proven yet, but ran when the next one came")
 
     # Changes
 
@@ -247,7 +277,8 @@ class Changes:
         """
         if is_asked or self._entry is None or spec.origin is None:
             return False
-        if self._aside is not None and self._aside.configuration.is_like(spec.origin):
+        failed = self._entry if self._entry.result is Result.PAUSED else self._aside
+        if failed is not None and failed.configuration.is_like(spec.origin):
             # Only comments have changed.
             return True
         if spec.apply_changes is ApplyChanges.AUTOMATIC or spec.origin.completes(self._entry.configuration):
@@ -270,20 +301,47 @@ class Changes:
             self._entry, self._aside, self.differs = in_force, None, ""
         return True
 
-    def take(self, spec: ClusterSpec, running: ClusterSpec, wish: Wish) -> None:
-        """Put a specification on trial, unless it is in force already."""
+    def choose_way_back(self, *, serves: bool) -> Change | None:
+        """Return the present change with the specification to which the next one would go back, if that is another.
+
+        A configuration that was launched without a trial is the way back while any of its members serves.
+        """
+        if self.change is None or self.change.former is not None or serves:
+            return self.change
+        return replace(self.change, former=self._good)
+
+    def take(self, spec: ClusterSpec, running: ClusterSpec, wish: Wish, planned: Planned, *, serves: bool) -> bool:
+        """Put a specification on trial; return False if it is in force, or on trial, already.
+
+        Args:
+            spec: the new one.
+            running: the present one, as it is scaled.
+            wish: how it came.
+            planned: its plan.
+            serves: whether any member serves.
+        """
         if spec.origin is not None and self._is_in_force(spec.origin, is_former=wish.is_rollback):
             if self.change is not None and self._entry is not None and wish.canary is not None:
                 # The files were saved a moment ago, so its trial has begun already.
                 self.change = replace(self.change, canary=wish.canary)
                 self._entry = self._history.limit(self._entry, wish.canary)
-            return
-        if self._good is None and self._entry is not None:
-            self._good, self._good_entry = running, self._accepted(self._entry)
-        actions = tuple(map(str, plan.summed_up(plan.diff(running, spec).actions)))
-        self._add(spec, wish, former=self._good, actions=actions)
+            return False
+        present = self.choose_way_back(serves=serves)
+        if present is not None and present.former is None and self._entry is not None:
+            self._good, self._good_entry = scaling.unscale(running), self._accepted(self._entry)
+        former = running if present is None or present.former is None else present.former
+        self._add(spec, wish, former=former, actions=_describe(planned), steps=planned.steps)
+        return True
 
-    def _add(self, spec: ClusterSpec, wish: Wish, *, former: ClusterSpec | None, actions: tuple[str, ...] = ()) -> None:
+    def _add(
+        self,
+        spec: ClusterSpec,
+        wish: Wish,
+        *,
+        former: ClusterSpec | None,
+        actions: tuple[str, ...] = (),
+        steps: tuple[ChangeStep, ...] = (),
+    ) -> None:
         if spec.origin is None:
             return
         previous, before = self._entry, self._aside or self._entry
@@ -295,10 +353,11 @@ class Changes:
             actions=actions,
             canary=wish.canary,
             set_aside=None if aside is None else aside.number,
+            steps=steps,
         )
         self._report_fault()
         self._keep_secrets(spec, previous)
-        self.change = Change(number=self._entry.number, former=former, canary=wish.canary)
+        self.change = Change(number=self._entry.number, former=former, canary=wish.canary, steps=steps)
         self._aside = aside
         self._note_difference(self._entry)
 
@@ -311,15 +370,19 @@ class Changes:
         """
         if self.change is None or self._entry is None or verdict.number != self.change.number:
             return None
+        if self.change.failure or (not verdict.fault and verdict.is_canary != (self.change.canary is not None)):
+            # An operator's decision has crossed it.
+            return None
         if verdict.is_canary and not verdict.fault:
             self._entry = self._history.judge(self._entry, Result.CANARY)
             return None
         if not verdict.fault:
             self._end(Result.GOOD)
-            self._good, self._good_entry = running, self._entry
+            self._good, self._good_entry = scaling.unscale(running), self._entry
             return None
         if running.failed_change is FailedChange.PAUSE or self.change.former is None:
             # The change stays: without it, all members would take on the new configuration.
+            self.change = replace(self.change, failure=verdict.fault)
             self._entry = self._history.judge(self._entry, Result.PAUSED, verdict.fault)
             self._note_difference(self._entry)
             return None
@@ -334,7 +397,7 @@ class Changes:
 
     def promote(self, by: str) -> None:
         """Let all members take on the configuration that the canaries have."""
-        if self.change is not None and self._entry is not None:
+        if self.change is not None and self._entry is not None and not self.change.failure:
             self.change = replace(self.change, canary=None)
             self._entry = self._history.limit(replace(self._entry, reason=f"promoted by {by}"), None)
             self._report_fault()
@@ -345,13 +408,14 @@ class Changes:
             self.differs = f"the files have changed since configuration {entry.number}, which stays in force"
 
     def _go_back(self, result: Result, reason: str) -> ClusterSpec | None:
+        scaled = None if self.change is None else self.change.former
         self._end(result, reason)
         if self._entry is not None:
             self._aside = self._aside or self._entry
             self._note_difference(self._entry)
         if self._good is not None and self._good_entry is not None:
             self._add_if_secrets_differ(self._good_entry, self._good)
-        return self._good
+        return scaled or self._good
 
     def _end(self, result: Result, reason: str = "") -> None:
         self.change = None
@@ -362,11 +426,13 @@ class Changes:
     def _note_difference(self, entry: Entry) -> None:
         """Note why the files are not in force."""
         good = f", and {self._good_entry.number} is in force again" if self._good_entry is not None else ""
+        ran = [name for step in entry.steps or () if step.kind is StepKind.RUN for name in step.agents]
+        stays = f"; going back does not undo what {named(ran)} may have done" if ran else ""
         match entry.result:
             case Result.ROLLED_BACK:
-                self.differs = f"configuration {entry.number} failed{good}: {entry.reason}"
+                self.differs = f"configuration {entry.number} failed{good}: {entry.reason}{stays}"
             case Result.ABORTED:
-                self.differs = f"configuration {entry.number} was {entry.reason}{good}"
+                self.differs = f"configuration {entry.number} was {entry.reason}{good}{stays}"
             case Result.PAUSED:
                 self.differs = f"configuration {entry.number} failed, and waits for you: {entry.reason}"
             case _ if self._aside is not None and self._aside.result is Result.ROLLED_BACK:

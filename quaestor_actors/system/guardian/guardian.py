@@ -17,32 +17,21 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import StrEnum
-from typing import assert_never
 
-from quaestor_actors.actors.messages.configuration import (
-    ConfigurationAnswered,
-    ConfigurationReply,
-    ConfigurationWanted,
-)
 from quaestor_actors.actors.messages.launcher import (
     Changed,
-    ChangeJudged,
     ClusterEnding,
-    ConfigurationNoted,
     Ping,
     Pong,
-    Reload,
     Reloaded,
-    ReloadWanted,
     Scaled,
     StartRoot,
-    Step,
 )
 from quaestor_actors.actors.messages.supervision import Crashed, Identity, Ready, Stop, Stopped
 from quaestor_actors.actors.root.child_plans import load_actors
 from quaestor_actors.adapters.machine import disk_faults, systemd
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
-from quaestor_actors.adapters.machine.user_name import owner_name, user_name
+from quaestor_actors.adapters.machine.user_name import user_name
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.records import (
     cluster_marks,
@@ -53,24 +42,22 @@ from quaestor_actors.adapters.records import (
 )
 from quaestor_actors.adapters.records.cluster_marks import Role
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock
-from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.operator import plan, readiness
-from quaestor_actors.core.operator.change import canary_of
 from quaestor_actors.core.operator.diagnosis import ending_command, run_on
 from quaestor_actors.core.operator.plan import Plan
 from quaestor_actors.core.restart import Backoff
-from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.files import bounded
 from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.system.guardian import scale_notes, stop_notes
 from quaestor_actors.system.guardian.actor_tree import ActorTree, kill_and_wait, start_tree
 from quaestor_actors.system.guardian.admin_record import AdminRecord
-from quaestor_actors.system.guardian.asked_changes import AskedChanges
 from quaestor_actors.system.guardian.changes import Changes, Wish
 from quaestor_actors.system.guardian.command_door import CommandDoor
-from quaestor_actors.system.guardian.configuration_source import Source, SourceWatch
+from quaestor_actors.system.guardian.configuration_source import Source
+from quaestor_actors.system.guardian.deploys import DeployOutputs, Deploys
 from quaestor_actors.system.guardian.leftover_members import end_members, members_in, unconfigured_members
 from quaestor_actors.system.guardian.listening_ports import check_ports
 from quaestor_actors.system.guardian.member_limits import MemberLimits
@@ -93,7 +80,6 @@ PROMPT_RESTARTS = 5
 """The guardian replaces a lost tree at once, up to this often within the period, and then after growing pauses. There
 is no limit: no process is above the guardian, and members without a supervisor are the worst that can happen."""
 BACKOFF = Backoff(cap_s=5.0)
-SAVED = "the files were saved"
 STOP_SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT})
 
 
@@ -139,17 +125,10 @@ class Guardian:
             source: of changes.
             door: the socket through which commands come; None: each command runs in its own process.
         """
-        self._spec = spec
-        self._former: tuple[AgentSpec, ...] = ()
-        """Agents that are no longer configured."""
         self._environ = dict(environ)
         self._endpoint = endpoint_of(spec)
         self._report = report
         self._say = report.said
-        self._source = SourceWatch(source, self._say)
-        self._asked = AskedChanges(source, self._say)
-        self._wish = Wish(by=user_name(), how=SAVED)
-        """How the configuration that is being read has come."""
         self._service = ServiceManager(environ, spec, self._ping, ready=report.ready)
         for name in systemd.VARIABLES:
             self._environ.pop(name, None)
@@ -166,7 +145,16 @@ class Guardian:
         self._log_path = self._logs / f"system{environ.get('QUAESTOR_LOGFILE_SUFFIX', '')}.log"
         self._log: SystemLog | None = None
         lasting = kept_secrets.find_lasting_directory(environ, self._logs)
-        self._changes = Changes(self._logs, self._say, runtime=self._directory, lasting=lasting)
+        changes = Changes(self._logs, self._say, runtime=self._directory, lasting=lasting)
+        outputs = DeployOutputs(
+            send=self._send,
+            say=self._say,
+            prepare=self._note_spec,
+            note_refusal=self._note_refusal,
+            reloading=self._service.reloading,
+            unchanged=lambda: self._service.reloaded(self._deploys.spec),
+        )
+        self._deploys = Deploys(spec, source, changes, outputs)
         self._folders = (base_directory, self._directory, self._agents_directory)
         self._other_directories = [each / spec.name for each in runtime_directory.other_base_directories(environ)]
         self._stop_at: float | None = None
@@ -176,6 +164,10 @@ class Guardian:
         self._admin_record = AdminRecord(self._directory)
         self._limits = MemberLimits(self._agents_directory, self._say)
         self._door = door or CommandDoor()
+
+    @property
+    def _spec(self) -> ClusterSpec:
+        return self._deploys.running
 
     def run(self) -> int:
         """Run the cluster; return 0 after an orderly stop, 1 if it ended by itself or not all of it stopped in time.
@@ -200,17 +192,15 @@ class Guardian:
         try:
             # A signal that stops this process from now on must also end the members of a killed launcher.
             with SignalPipe() as signals:
-                self._spec = self._changes.begin(
-                    self._spec, self._source.read_former, has_members=lambda: bool(members_in(self._agents_directory))
-                )
+                running = {name.rpartition("/")[0] for name in members_in(self._agents_directory).values()}
+                self._deploys.begin(running)
                 self._prepare()
-                self._use_spec(scale_notes.applied(self._spec, self._directory))
-                self._note_refusal(self._source.refusal)
+                self._deploys.edit(scale_notes.read(self._directory))
+                self._note_refusal(self._deploys.files.refusal)
                 self._take_signals(signals.read())
                 return self._run_trees(signals)
         finally:
-            self._source.cancel()
-            self._asked.cancel()
+            self._deploys.stop()
             self._door.close()
             lock.release()
 
@@ -235,7 +225,7 @@ class Guardian:
         )
         adopt_orphans()
         patience_s = LEFTOVER_DEADLINE_S if self._end_leftover() else 0.0
-        configured = {each.agent_type for each in self._spec.agents}
+        configured = {each.agent_type for each in (*self._spec.agents, *self._deploys.removed)}
         for name, pid in unconfigured_members(configured, self._agents_directory).items():
             to_end = ending_command([pid])
             self._say(f"{name} keeps running, but its agent is no longer configured; to stop it: {to_end}")
@@ -265,7 +255,7 @@ class Guardian:
             self._pause(BACKOFF.delay_s(len(lost) - PROMPT_RESTARTS), signals)
         self._files.remove(scale_notes.NAME)
         self._files.remove(runtime_directory.LOGS_ERROR_NAME)
-        ending = replace(self._spec, agents=(*self._spec.agents, *self._former))
+        ending = replace(self._spec, agents=(*self._spec.agents, *self._deploys.removed))
         left = end_members(ending, self._agents_directory, say=self._say)
         self._limits.end()
         survivors = members_in(self._agents_directory)
@@ -298,6 +288,7 @@ class Guardian:
         port, endpoint = self._endpoint.port(), self._endpoint
         tree = start_tree(self._admin_record, port, peers=endpoint.peers, host=endpoint.name, logs=self._logs)
         self._tree = tree
+        self._deploys.note_new_root()
         self._log = SystemLog(self._log_path, tree.admin, self._say)
         try:
             self._files.add(runtime_directory.ADMIN_PID_NAME, runtime_directory.admin_text(tree.admin))
@@ -315,13 +306,13 @@ class Guardian:
     def _first_message(self) -> StartRoot:
         return StartRoot(
             identity=Identity(cluster=self._spec.name, name="root", incarnation=self._incarnation),
-            spec=self._spec,
+            spec=self._deploys.spec,
             environment=tuple(sorted(self._environ.items())),
             state_directory=self._agents_directory,
             log_directory=self._logs,
-            former=self._former,
-            change=self._changes.change,
-            configuration=self._changes.view,
+            former=self._deploys.removed,
+            change=self._deploys.changes.change,
+            configuration=self._deploys.changes.view,
         )
 
     def _watch_tree(self, signals: SignalPipe, tree: ActorTree, port: int) -> TreeEnd:
@@ -330,22 +321,21 @@ class Guardian:
         self._root_watch = root_watch
         watches = {"root actor": root_watch, "actor system": AdminWatch(tree)}
         while (trouble := first_trouble(watches)) is None:
-            fds = (signals.fd, *tree.fds, *self._source.fds, *self._asked.fds, *self._door.fds)
+            fds = (signals.fd, *tree.fds, *self._deploys.fds, *self._door.fds)
             match tree.connection.receive(self._patience_s(), watch_fds=fds):
                 case ReadyFds(fds=ready):
                     if ended := tree.ended(ready):
                         self._report_loss("ended unexpectedly", what=ended)
                         return TreeEnd.LOST
                     self._door.take(ready)
-                    self._use_new_configuration(tree)
-                    self._answer_asked()
+                    self._deploys.use_readings()
                     self._handle_signals(signals.read(), tree)
                 case Ready(pid=pid):
                     root_watch.note_message()
                     if not tree.correct_root(pid):
                         return TreeEnd.LOST
                     record = self._endpoint.record(
-                        port, tree.root_address, configuration=self._source.leading_file, logs=self._logs
+                        port, tree.root_address, configuration=self._deploys.files.leading_file, logs=self._logs
                     )
                     self._files.publish(record)
                     self._door.keep()
@@ -358,7 +348,7 @@ class Guardian:
                     if self._stop_at is not None and time.monotonic() >= self._stop_at:
                         self._say("the tree did not stop in time and is killed")
                         return TreeEnd.LOST
-                    self._tick(tree)
+                    self._tick()
                 case message:
                     root_watch.note_message()
                     self._handle_message(message)
@@ -372,6 +362,7 @@ class Guardian:
         self._service.take(readiness.TreeLost(what=what, how=how))
 
     def _handle_message(self, message: object) -> None:
+        self._deploys.handle(message)
         match message:
             case Changed():
                 self._report.changed(message)
@@ -379,14 +370,8 @@ class Guardian:
             case ClusterEnding():
                 self._end_by_request(message)
             case Reloaded():
-                self._report.reloaded(self._spec, message.plan)
-                self._service.reloaded(self._spec)
-            case ReloadWanted():
-                self._take_wish(message)
-            case ConfigurationWanted():
-                self._take_asked(message)
-            case ChangeJudged():
-                self._put_back(self._changes.judge(message.verdict, self._spec))
+                self._report.reloaded(self._deploys.spec, message.plan)
+                self._service.reloaded(self._deploys.spec)
             case Scaled():
                 self._take_scaled(message)
             case Pong():
@@ -395,179 +380,59 @@ class Guardian:
     def _end_by_request(self, message: ClusterEnding) -> None:
         self._failed = self._failed or message.failed
         if message.with_members:
-            self._use_spec(plan.without_survivors(self._spec))
+            self._deploys.edit(plan.without_survivors)
         self._say(message.reason)
         self._begin_to_stop(message.reason)
         if message.force:
             self._stop_at = time.monotonic() + STOP_MARGIN_S + readiness.tree_ends_within_s(self._spec)
 
     def _take_scaled(self, message: Scaled) -> None:
-        # With another `before`, a reload is on its way to the root. It comes after this, and counts.
-        self._use_spec(message.after if message.before == self._spec else self._spec)
         self._say(f"scaled by {message.by or 'hand'}")
         self._report.reloaded(message.after, message.plan)
         self._service.reloaded(message.after)
 
-    def _use_spec(self, spec: ClusterSpec) -> None:
-        """Use this specification from now on, and leave notes about it to a successor and to commands."""
-        self._spec = spec
+    def _note_spec(self) -> None:
+        """Prepare for the specification, and leave notes about it to a successor and to commands."""
+        spec = self._spec
         self._limits.prepare(spec)
-        scale_notes.keep(spec, self._files)
+        scale_notes.keep(self._deploys.spec, self._deploys.changes.change, self._files)
         self._files.add(store_file.NAME, store_file.text_of(spec, self._environ))
-        agents = (*self._former, *spec.agents)
+        agents = (*self._deploys.removed, *spec.agents)
         self._files.add(stop_notes.NAME, stop_notes.text_of(agents, shutdown_deadline_s=spec.shutdown_deadline_s))
 
     # Time
 
     def _patience_s(self) -> float | None:
         waiting = [self._stop_at, self._root_watch.wake_at if self._root_watch else None, self._files.wake_at]
-        times = [*waiting, self._service.wake_at, self._source.wake_at]
+        times = [*waiting, self._service.wake_at, self._deploys.files.wake_at]
         due = min((at for at in times if at is not None), default=None)
         return None if due is None else max(0.0, due - time.monotonic())
 
-    def _tick(self, tree: ActorTree) -> None:
+    def _tick(self) -> None:
         self._files.keep()
         self._door.keep()
-        self._changes.write_rest()
+        self._deploys.changes.write_rest()
         if self._log is not None:
             self._log.keep()
         self._service.take(readiness.TimePassed())
-        self._use_new_configuration(tree)
-        self._answer_asked()
+        self._deploys.use_readings()
         if self._stop_at is not None:
             self._report.waiting(self._stop_at - time.monotonic())
-        if self._source.has_changed():
-            owner = owner_name(self._source.leading_file or "")
-            self._reload("the configuration changed", Wish(by=owner, how=SAVED))
+        self._deploys.check_files()
 
     def _ping(self) -> None:
+        self._send(Ping())
+
+    def _send(self, message: object) -> None:
         if self._tree is not None:
-            self._tree.send(Ping())
-
-    def _take_wish(self, message: ReloadWanted) -> None:
-        """Change the configuration as an operator wants it."""
-        match message.step:
-            case Step.APPLY:
-                wish = Wish(by=message.by or user_name(), how="apply", canary=message.canary)
-                self._reload("asked to read the configuration again", wish)
-            case Step.ROLL_BACK:
-                if (former := self._changes.configuration(message.entry)) is not None:
-                    how = f"rollback to {message.entry}"
-                    wish = Wish(by=message.by, how=how, canary=message.canary, is_rollback=True)
-                    self._reload(f"asked to go back to configuration {message.entry}", wish, former)
-            case Step.PROMOTE:
-                self._changes.promote(message.by)
-                self._say(f"all members get the configuration of the canaries, as {message.by} has decided")
-                self._send_spec()
-            case Step.ABORT:
-                self._put_back(self._changes.abort(message.by))
-            case _:
-                assert_never(message.step)
-
-    def _take_asked(self, wanted: ConfigurationWanted) -> None:
-        """Begin with a request of an operator on any host, who waits for the answer."""
-        request = wanted.request
-        wish, former = Wish(by=request.by, how="apply", canary=canary_of(request.canary)), None
-        if request.goes_back or request.entry:
-            if (entry := self._changes.earlier(request.entry)) is None:
-                which = (
-                    f"configuration {request.entry}" if request.entry else "good configuration before the current one"
-                )
-                self._answer(wanted, refusal=f"it has no {which}")
-                return
-            wish = Wish(by=request.by, how=f"rollback to {entry.number}", is_rollback=True)
-            former = entry.configuration
-        try:
-            self._asked.begin(wanted, wish, former)
-        except OperationError as error:
-            self._answer(wanted, refusal=str(error))
-
-    def _answer_asked(self) -> None:
-        """Use the configurations that operators have asked for and that have been read, and answer."""
-        if self._stop_at is not None:
-            return
-        for asked in self._asked.ended(self._spec):
-            if asked.spec is not None and not asked.wanted.request.only_plans and self._tree is not None:
-                self._wish = asked.wish
-                self._source.take_as_read()
-                self._service.reloading()
-                self._use_read(asked.spec, self._tree)
-            self._answer(asked.wanted, refusal=asked.refusal, read=asked.spec)
-
-    def _answer(self, wanted: ConfigurationWanted, *, refusal: str, read: ClusterSpec | None = None) -> None:
-        request, view = wanted.request, self._changes.view
-        number = 0 if view is None or refusal or request.only_plans else view.number
-        reply = ConfigurationReply(request_id=request.request_id, refusal=refusal, number=number)
-        to_plan = read if request.only_plans else None
-        if self._tree is not None:
-            self._tree.send(ConfigurationAnswered(reply=reply, reply_to=wanted.reply_to, to_plan=to_plan))
-
-    def _put_back(self, former: ClusterSpec | None) -> None:
-        """Put the last good specification in force again, if there is one, and show what has happened."""
-        if self._changes.differs:
-            self._say(self._changes.differs)
-        if former is not None:
-            self._former = plan.former_agents(self._spec, former, self._former)
-            self._use_spec(former)
-            self._send_spec()
-        self._show_configuration()
-
-    def _send_spec(self) -> None:
-        if self._tree is not None:
-            self._tree.send(Reload(spec=self._spec, change=self._changes.change))
-        self._show_configuration()
-
-    def _show_configuration(self) -> None:
-        if self._tree is not None and (view := self._changes.view) is not None:
-            self._tree.send(ConfigurationNoted(view=view))
-
-    def _reload(self, why: str, wish: Wish, former: Configuration | None = None) -> None:
-        if self._stop_at is not None:
-            return
-        self._wish = wish
-        self._service.reloading()
-        if not self._source.begin(why, former, is_asked=wish.how != SAVED):
-            self._note_refusal(self._source.refusal)
-            self._service.reloaded(self._spec)
-
-    def _use_new_configuration(self, tree: ActorTree) -> None:
-        """Use a new specification as soon as it has been read."""
-        if not self._source.is_read():
-            return
-        spec = self._source.finish(self._spec)
-        if spec is None:
-            self._note_refusal(self._source.refusal)
-            self._service.reloaded(self._spec)
-            return
-        self._use_read(spec, tree)
-
-    def _use_read(self, spec: ClusterSpec, tree: ActorTree) -> None:
-        """Use a new specification, unless the cluster refuses it, or it has to wait for an operator."""
-        spec = plan.in_former_order(self._spec, spec)
-        if spec.origin is not None and not self._wish.is_rollback:
-            self._source.follow(spec.origin.watched)
-        refusal = plan.diff(self._spec, spec).refusal
-        self._note_refusal(refusal or "")
-        if refusal is None and self._changes.waits(spec, is_asked=self._wish.how != SAVED):
-            self._show_configuration()
-            self._service.reloaded(self._spec)
-            return
-        if refusal is None:
-            self._changes.take(spec, self._spec, self._wish)
-            # If the tree is lost now, the next one starts from the new specification, and ends agents that only the old
-            # one has.
-            self._former = plan.former_agents(self._spec, spec, self._former)
-            self._use_spec(spec)
-        # The root reports the consequences, also if it refuses.
-        tree.send(Reload(spec=spec, change=self._changes.change))
-        self._show_configuration()
+            self._tree.send(message)
 
     def _note_refusal(self, reason: str) -> None:
         self._files.add(refused_configuration.NAME, reason.encode(errors="replace"))
 
     def _handle_signals(self, numbers: set[signal.Signals], tree: ActorTree) -> None:
         if signal.SIGHUP in numbers and not self._terminal.is_closed():
-            self._reload("SIGHUP", Wish(by=user_name(), how="SIGHUP"))
+            self._deploys.read("SIGHUP", Wish(by=user_name(), how="SIGHUP"))
         if (stop := self._take_signals(numbers)) is not None:
             tree.send(stop)
 
@@ -594,5 +459,5 @@ class Guardian:
 
     def _begin_to_stop(self, status: str) -> None:
         self._stop_at = time.monotonic() + STOP_MARGIN_S + readiness.ended_within_s(self._spec)
-        self._source.cancel()
+        self._deploys.stop()
         self._service.stopping(status)

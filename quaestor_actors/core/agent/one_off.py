@@ -1,0 +1,75 @@
+"""A one-off step in a change: an agent on which others depend with `completed`, such as a migration.
+
+It runs when the root says so, and its failure fails the change. A run is never replaced, and going back never runs it:
+the previous release may not know what the next one has done to the data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from types import MappingProxyType
+
+from quaestor_actors.core.agent import trial
+from quaestor_actors.core.agent.trial import Stage, Trial
+from quaestor_actors.core.member.state import LIVE, Member, MemberRules, MemberState
+
+DEFAULT_LIMIT_S = MemberRules().max_run_s
+
+
+def find_due(change: Trial, members: Mapping[str, Member]) -> list[str]:
+    """Return the members whose run for a change begins now. A run of another specification ends first."""
+    if not change.is_open:
+        return []
+    return [
+        name for name, goal in change.goal.items() if name not in change.taken and _is_free(members.get(name), goal)
+    ]
+
+
+def _is_free(member: Member | None, goal: str) -> bool:
+    return member is None or member.state not in LIVE or (member.wanted and member.fingerprint == goal)
+
+
+def list_deadlines(change: Trial, members: Mapping[str, Member], limit_s: float) -> dict[str, float]:
+    """Return when each run that holds up the change has taken too long."""
+    if not change.is_open or change.is_proven:
+        return {}
+    return {name: each.since + limit_s for name, each in members.items() if each.wanted and each.state in LIVE}
+
+
+def judge(change: Trial, members: Mapping[str, Member]) -> Trial:
+    """Return the trial after a check of its runs."""
+    if change.former is None:
+        return change if change.is_proven else replace(change, is_proven=have_completed(change.goal, members))
+    for name, since in change.attempts.items():
+        member = members.get(name)
+        if member is None or member.completed or member.state in LIVE:
+            continue
+        if failure := trial.find_failure(member, since) or ("" if member.wanted else member.reason):
+            return trial.fail(change, name, failure)
+    if change.is_open and change.goal.keys() <= change.taken.keys() and have_completed(change.goal, members):
+        return replace(change, is_proven=True, attempts=MappingProxyType({}))
+    return change
+
+
+def have_completed(names: Mapping[str, str], members: Mapping[str, Member]) -> bool:
+    """Return whether all of these members have ended normally."""
+    return all(name in members and members[name].completed for name in names)
+
+
+def find_finished(change: Trial) -> Stage:
+    """Return the last stage that the agent has finished."""
+    return change.stage if change.is_proven or not change.number else Stage.WAIT
+
+
+def has_failed_for_other(member: Member, fingerprint: str) -> bool:
+    """Return whether the last run of a member has failed, and had another fingerprint."""
+    has_failed = member.state not in LIVE and not member.completed and (member.failures or not member.wanted)
+    return bool(has_failed) and member.fingerprint not in {"", fingerprint}
+
+
+def restore(member: Member, now: float) -> Member:
+    """Return a member whose run has failed in a change as it was before: others go on depending on that."""
+    reason = f"had completed before a change in which it failed: {member.cause or member.reason}"
+    done = replace(member, state=MemberState.STOPPED, reason=reason, since=now, deadline=None, wanted=False)
+    return replace(done, completed=True, failures=0, failing_since=None, failed_starts=0)

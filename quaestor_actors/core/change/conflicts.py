@@ -1,0 +1,70 @@
+"""Members that cannot run at the same time, so that the old one must stop before the new one has proven anything."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from posixpath import basename
+
+from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Conflict:
+    """An old member that is in the way of an agent."""
+
+    member: str
+    agent: str
+    """The agent before whose trial it stops."""
+    reason: str
+
+
+def find_conflicts(before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpec]) -> list[Conflict]:
+    """Return the members of the old agents that the new ones need out of the way."""
+    added = [agent for name, agent in after.items() if name not in before]
+    removed = [agent for name, agent in before.items() if name not in after]
+    by_data = [
+        Conflict(member=member, agent=new.agent_type, reason=f"{new.agent_type} may use its data")
+        for new, old in pair_renamed(added, removed)
+        for member in old.members
+    ]
+    return [*by_data, *_find_port_conflicts(_list_ports(before.values()), _list_ports(after.values()))]
+
+
+def pair_renamed(added: Iterable[AgentSpec], removed: Iterable[AgentSpec]) -> list[tuple[AgentSpec, AgentSpec]]:
+    """Return the added and removed agents that may be one agent under two names, and must never run twice."""
+    gone = [agent for agent in removed if agent.job is None]
+    return [(new, old) for new in added if new.job is None for old in gone if _may_share_data(old, new)]
+
+
+def _may_share_data(old: AgentSpec, new: AgentSpec) -> bool:
+    once = [
+        each.never_run_twice or each.floating is not None or each.agent_type == KEY_VALUE_STORE for each in (old, new)
+    ]
+    return all(once) or (any(once) and has_same_program(old, new))
+
+
+def has_same_program(old: AgentSpec, new: AgentSpec) -> bool:
+    """Return whether two agents start programs of one name, in whatever release."""
+    return basename(old.executable or "") == basename(new.executable or "")
+
+
+def _list_ports(agents: Iterable[AgentSpec]) -> dict[str, int]:
+    return {name: agent.ports[number - 1] for agent in agents if agent.ports for name, number in agent.members.items()}
+
+
+def _find_port_conflicts(before: Mapping[str, int], after: Mapping[str, int]) -> Iterator[Conflict]:
+    """Yield the members whose ports go to others. Within an agent the members take turns, unless they form a circle."""
+    holders = {port: name for name, port in before.items() if after.get(name) != port}
+    needs = {name: holders[port] for name, port in after.items() if port in holders and before.get(name) != port}
+    seen: set[str] = set()
+    for first in needs:
+        taker, path = first, set[str]()
+        while taker in needs and taker not in seen:
+            seen.add(taker)
+            path.add(taker)
+            holder, agent = needs[taker], taker.rpartition("/")[0]
+            if holder.rpartition("/")[0] != agent or holder not in after or holder in path:
+                yield Conflict(member=holder, agent=agent, reason=f"{taker} needs port {after[taker]}")
+                break
+            taker = holder
