@@ -17,6 +17,7 @@ from mutants.faults_of_histories import FAULTS_OF_HISTORIES
 from mutants.faults_of_hosts import FAULTS_OF_HOSTS
 from mutants.faults_of_hung_paths import FAULTS_OF_HUNG_PATHS
 from mutants.faults_of_jobs import FAULTS_OF_JOBS
+from mutants.faults_of_launches import FAULTS_OF_LAUNCHES
 from mutants.faults_of_logs import FAULTS_OF_LOGS
 from mutants.faults_of_members import FAULTS_OF_MEMBERS
 from mutants.faults_of_messages import FAULTS_OF_MESSAGES
@@ -49,6 +50,7 @@ FAULTS = (
     *FAULTS_OF_ALERTS,
     *FAULTS_OF_FORMER_CONFIGURATIONS,
     *FAULTS_OF_CANARIES,
+    *FAULTS_OF_LAUNCHES,
     *FAULTS_OF_ACTORS,
     *FAULTS_OF_HOSTS,
     *FAULTS_OF_PEERS,
