@@ -14,6 +14,7 @@ import pytest
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.history import NAME, History
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
+from quaestor_actors.core.change.planning import plan_steps
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.operator.change import Verdict
 from quaestor_actors.core.spec import ClusterSpec
@@ -52,7 +53,9 @@ class Machine:
         self.running = self.changes.begin(self.read(), self.read, has_members=lambda: False)
 
     def apply(self) -> None:
-        self.changes.take(spec := self.read(), self.running, Wish(by="ann", how="apply"))
+        spec = self.read()
+        planned = plan_steps(self.running, spec, {})
+        self.changes.take(spec, self.running, Wish(by="ann", how="apply"), planned, serves=False)
         self.running = spec
 
     def judge(self, fault: str = "") -> None:
@@ -168,6 +171,17 @@ def test__manual__env_file_that_comes_after_the_boot__does_not_wait_for_an_opera
     in_memory.apply()
     in_memory.save("another", mode="manual")
     assert in_memory.changes.waits(in_memory.read(), is_asked=False)
+
+
+@pytest.mark.parametrize("arguments", ["1", "2"])
+def test__launch_that_fails__leaves_the_history_as_it_was(machine: Machine, arguments: str) -> None:
+    machine.save("good-tulip")
+    machine.boot()
+    machine.judge()
+    machine.save("good-tulip", arguments)
+    machine.boot()
+    machine.changes.withdraw_launch()
+    assert machine.results == ["good"]
 
 
 def test__launch_with_changed_files__that_never_prove_themselves__is_no_way_back(machine: Machine) -> None:

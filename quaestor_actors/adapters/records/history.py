@@ -157,6 +157,17 @@ class History:
         self._write(judged)
         return judged
 
+    def remove(self, entry: Entry) -> None:
+        """Remove the entry that was just added.
+
+        Raises:
+            OSError: its file stays.
+        """
+        if self._unwritten.pop(entry.number, None) is not None:
+            self._write_copy()
+        else:
+            bounded.write(self._folder, (self._folder / f"{entry.number}.json").unlink)
+
     def _read_last(self) -> tuple[int, Entry | None]:
         files = self._files()
         return max(files, default=0), self._last_good(files)

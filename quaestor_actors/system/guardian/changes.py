@@ -80,6 +80,8 @@ class Changes:
         self._fault = ""
         self._entry: Entry | None = None
         """The last configuration; None: the cluster has no files."""
+        self._last_before = 0
+        """The number of the last configuration before this launcher."""
         self._good: ClusterSpec | None = None
         """The last good specification, as its files have it."""
         self._good_entry: Entry | None = None
@@ -153,6 +155,7 @@ class Changes:
         for fault in past.unreadable:
             self._say(f"a part of the history cannot be read: {fault}")
         latest, in_force = past.entries[-1] if past.entries else None, past.in_force
+        self._last_before = 0 if latest is None else latest.number
         if latest is None or in_force is None:
             return self._first(spec)
         former_entry = past.entry(in_force.former or 0)
@@ -170,6 +173,14 @@ class Changes:
                 return former
             return self._first(spec)
         return self._start_changed(spec, past, in_force, read_former, has_members=has_members)
+
+    def withdraw_launch(self) -> None:
+        """Remove the entry that `begin` has added, if any: the launcher ends before anything has run with it."""
+        if self._entry is not None and self._entry.number > self._last_before:
+            try:
+                self._history.remove(self._entry)
+            except OSError as error:
+                self._say(f"configuration {self._entry.number} never ran, but stays in the history: {error}")
 
     def _first(self, spec: ClusterSpec) -> ClusterSpec:
         self._add(spec, Wish(by=user_name(), how="launched"), former=None)

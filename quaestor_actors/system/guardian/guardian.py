@@ -194,7 +194,11 @@ class Guardian:
             with SignalPipe() as signals:
                 running = {name.rpartition("/")[0] for name in members_in(self._agents_directory).values()}
                 self._deploys.begin(running)
-                self._prepare()
+                try:
+                    self._prepare()
+                except (ConflictError, OperationError):
+                    self._deploys.changes.withdraw_launch()
+                    raise
                 self._deploys.edit(scale_notes.read(self._directory))
                 self._note_refusal(self._deploys.files.refusal)
                 self._take_signals(signals.read())
