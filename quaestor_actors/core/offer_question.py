@@ -6,6 +6,9 @@ from dataclasses import dataclass
 
 from quaestor_actors.core.crossing import Crossing
 
+MOST_REPLACED = 16
+"""So many members stand for all of their agent in a question."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OfferQuestion(Crossing):

@@ -193,7 +193,7 @@ def test__changed_host_name__every_member_has_one_location_while_they_are_replac
         (6001, "localhost"),
     }
     tree.world.usual_health = Health.SERVING
-    tree.settle()
+    tree.pass_time(1.0)
     assert here(tree)[5001].location.host_name == here(tree)[5002].location.host_name == "10.0.0.7"
     assert len(tree.world.balancers[-1].known) == 6
 

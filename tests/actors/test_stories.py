@@ -92,7 +92,7 @@ def test__changed_arguments__members_are_replaced_one_at_a_time(start: Start) ->
         assert len(replaced) == number
         assert len(tree.discoverable) == 2, "the next one goes only when this one serves"
         tree.world.healths[tree.spawned[-1].start_ticks] = Health.SERVING
-        tree.settle()
+        tree.pass_time(0.1)
     assert set(tree.states.values()) == {"serving"}
     assert len(tree.spawned) == 6
 

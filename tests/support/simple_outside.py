@@ -276,11 +276,12 @@ class RecordingBalancer:
         spec: BalancerSpec,
         *,
         on_notice: Callable[[Notice], None],
+        number: int,
         **_: Any,
     ) -> None:
         self.known: dict[Location, Registration] = {}
         self.clients: tuple[XdsClient, ...] = ()
-        self.withholds: Callable[[Registration], bool] = lambda _: False
+        self._withholds: Callable[[Registration], bool] = lambda each: world.withholds(number, each)
         self._spec = spec
         self._on_notice = on_notice
         world.balancers.append(self)
@@ -328,11 +329,11 @@ class RecordingBalancer:
             self._on_notice(LocationOffered(registration=registration))
 
     def find_objections(self, questions: Iterable[OfferQuestion]) -> tuple[str, ...]:
-        """Every location is offered, unless `withholds` says otherwise."""
+        """Every location is offered, unless `World.withholds` says otherwise."""
         entries: dict[tuple[str, str], dict[Location, LiveEntry]] = {}
         for location, registration in self.known.items():
             entry = LiveEntry(registration=registration).with_health(Health.SERVING, "")
-            report = LoadReport(request_capacity=0 if self.withholds(registration) else 1, current_requests=0)
+            report = LoadReport(request_capacity=0 if self._withholds(registration) else 1, current_requests=0)
             entries.setdefault((location.scope, location.service_name), {})[location] = entry.with_report(report, now=0)
         view = LiveView(services={key: ServiceLocations().with_exactly(found) for key, found in entries.items()})
         return tuple(find_objection(view, question, Protocols()) for question in questions)
@@ -385,6 +386,7 @@ class World:
     probes: list[WorldProbe] = field(default_factory=list)
     idleness: list[WorldIdleness] = field(default_factory=list)
     balancers: list[RecordingBalancer] = field(default_factory=list)
+    withholds: Callable[[int, Registration], bool] = lambda _frontend, _registration: False
     links: list[DirectLink] = field(default_factory=list)
     mailboxes: list[FakeMailbox] = field(default_factory=list)
     waited_s: dict[int, float] = field(default_factory=dict)

@@ -18,13 +18,14 @@ from typing import TYPE_CHECKING, Any, assert_never
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors import event_ring
-from quaestor_actors.actors.agent import gate, member_outputs, member_remains
+from quaestor_actors.actors.agent import gate, member_outputs, member_remains, offer_requests
 from quaestor_actors.actors.agent.gate import AgentGate
 from quaestor_actors.actors.agent.host_starts import HostStarts
 from quaestor_actors.actors.agent.host_watch import HostWatch
 from quaestor_actors.actors.agent.member_processes import MemberEnd, MemberProcesses
 from quaestor_actors.actors.agent.member_remains import MemberRemains
 from quaestor_actors.actors.agent.notes import AgentNotes
+from quaestor_actors.actors.agent.offer_requests import OfferRequests
 from quaestor_actors.actors.agent.registrations import AgentRegistrations, MemberRegistrations
 from quaestor_actors.actors.agent.specifications import Specifications
 from quaestor_actors.actors.carrier import CarriedActor
@@ -40,6 +41,7 @@ from quaestor_actors.actors.messages.agent import (
     StartAgent,
     events_of,
 )
+from quaestor_actors.actors.messages.offers import OffersReply
 from quaestor_actors.actors.messages.prober import (
     HealthNews,
     ProberAt,
@@ -51,7 +53,7 @@ from quaestor_actors.actors.messages.prober import (
 from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
 from quaestor_actors.adapters.members import start_needs
 from quaestor_actors.adapters.records.job_file import JobFile
-from quaestor_actors.core.agent import adoption, group, replacement
+from quaestor_actors.core.agent import adoption, group, offers, replacement
 from quaestor_actors.core.agent.rules import registrations_of
 from quaestor_actors.core.agent.state import (
     DeadlinesDue,
@@ -160,9 +162,11 @@ class AgentSupervisor(CarriedActor):
         self._reported_beside: Mapping[str, Member] = {}
         """The processes beside them, likewise."""
         self._reported_missing = ""
+        self._reported_objections: Mapping[str, str] = {}
+        self._offers = OfferRequests(self, self._registrations_of)
         self._reported: _Reported | None = None
 
-    def receive(self, message: Any, _sender: ActorAddress) -> None:  # noqa: C901 - a table
+    def receive(self, message: Any, _sender: ActorAddress) -> None:  # noqa: C901, PLR0912 - a table
         """Handle messages of the root and of the prober."""
         match message:
             case StartAgent():
@@ -187,6 +191,8 @@ class AgentSupervisor(CarriedActor):
                 # The last message of a dead prober may arrive late.
                 if self._prober is not None and message.prober == self._prober.incarnation:
                     self._apply(*_facts_of(message, self._specs))
+            case OffersReply():
+                self._apply(*self._offers.take(message, self._group))
             case Stop():
                 self._stop(message)
             case _:
@@ -207,6 +213,8 @@ class AgentSupervisor(CarriedActor):
                 self._processes.look_at_outputs()
             case _ if key == event_ring.WAKE_KEY:
                 self._ring.write(())
+            case _ if key == offer_requests.WAKE_KEY:
+                self._offers.follow(self._group)
             case _ if key == gate.WAKE_KEY:
                 self._apply(*self._look_at_needs())
             case _:
@@ -481,6 +489,7 @@ class AgentSupervisor(CarriedActor):
             self._watch_all()
             self._registrations.update(self._all_registrations())
         self._is_checked_as_before = self._group.trial.keeps_former_check
+        self._offers.follow(self._group)
         self._report()
         times = [group.next_deadline(self._group)]
         if self._job is not None:
@@ -658,6 +667,8 @@ class AgentSupervisor(CarriedActor):
         )
         # Each member's reason names what the machine lacks.
         is_same = self._gate.missing == self._reported_missing and (self._job is None or reported == self._reported)
+        objections, self._reported_objections = self._reported_objections, offers.list_shown(self._group.offers)
+        is_same = is_same and objections == self._reported_objections
         changed = [
             member
             for name, member in members.items()
@@ -691,6 +702,8 @@ class AgentSupervisor(CarriedActor):
             second=self._group.beside.get(member.member_id),
             is_changed=self._group.trial.is_had_by(member),
         )
+        if objection := self._reported_objections.get(member.member_id):
+            found = replace(found, reason=f"{found.reason}; its new process is not offered yet: {objection}")
         return found if self._job is None else self._job.explained(found)
 
     # The end

@@ -74,6 +74,7 @@ from quaestor_actors.actors.messages.supervision import (
     Stopped,
 )
 from quaestor_actors.actors.messages.view import ConfigurationView, RegistryView, TreeView
+from quaestor_actors.actors.root import offer_inquiries
 from quaestor_actors.actors.root import view as root_view
 from quaestor_actors.actors.root.changes import RootChanges
 from quaestor_actors.actors.root.child_plans import (
@@ -90,6 +91,7 @@ from quaestor_actors.actors.root.child_plans import (
 )
 from quaestor_actors.actors.root.events import RootEvents
 from quaestor_actors.actors.root.floating_agents import FloatingAgents
+from quaestor_actors.actors.root.offer_inquiries import OfferInquiries
 from quaestor_actors.actors.root.pending_commands import PendingCommands
 from quaestor_actors.actors.root.running_members import describe_members
 from quaestor_actors.actors.root.updates import Updates
@@ -132,6 +134,7 @@ class RootSupervisor(ProcessActor):
     _floating: FloatingAgents
     _view: RootView
     _user_actors: UserActors
+    _offers: OfferInquiries
 
     def __init__(self) -> None:
         """Begin empty; StartRoot brings the specification."""
@@ -206,6 +209,8 @@ class RootSupervisor(ProcessActor):
             self._launcher.wake()
         elif key == root_view.WAKE_KEY:
             self._note_change()
+        elif key == offer_inquiries.WAKE_KEY:
+            self._offers.wake()
         elif key == event_ring.WAKE_KEY:
             self._events.retry()
         elif (follower := self._followers.get(key)) is not None:
@@ -221,6 +226,7 @@ class RootSupervisor(ProcessActor):
         """Pass a message to the part of the root that handles it; return whether there is one."""
         return (
             self._children.handle(message, sender)
+            or self._offers.handle(message, sender)
             or self._floating.handle(message)
             or self._user_actors.handle(message, sender)
         )
@@ -257,6 +263,7 @@ class RootSupervisor(ProcessActor):
         self._view.configuration = message.configuration
         self._note_change()
         self._user_actors = UserActors(self, self._plans, self._children)
+        self._offers = OfferInquiries(self, self._plans, self._children, self._view.members)
         self._floating.set_children(self._children)
         self._children.start()
         if message.spec.has_other_hosts:

@@ -18,6 +18,7 @@ from typing import Any
 
 from quaestor_actors.adapters.machine.boot_clock import boot_id
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
+from quaestor_actors.core.agent.offers import Offers
 from quaestor_actors.core.agent.rolling import BY_HAND, Rollout
 from quaestor_actors.core.agent.state import Group, Phase
 from quaestor_actors.core.agent.trial import Stage, Trial
@@ -158,6 +159,7 @@ def _phase(group: Group) -> dict[str, Any]:
             "aborted": group.rollout.aborted,
             "number": group.rollout.number,
         },
+        "unconfirmed": sorted(group.offers.unconfirmed),
         "kept": group.is_kept,
         "has_completed": group.has_completed,
         "trial": {
@@ -199,6 +201,7 @@ def _take(record: Mapping[str, Any], members: dict[str, Member], phase: dict[str
                 held=frozenset(str(name) for name in document["held"]),
                 retired=_numbers(document["retired"]),
                 rollout=_rollout(document["rollout"]),
+                offers=Offers(unconfirmed=frozenset(str(name) for name in document.get("unconfirmed", ()))),
                 is_kept=bool(document.get("kept")),
                 has_completed=bool(document.get("has_completed")),
                 trial=_trial(document["trial"]) if "trial" in document else Trial(),

@@ -16,8 +16,9 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import assert_never
 
-from quaestor_actors.core.agent import one_off, ports, rolling, successors, trial
+from quaestor_actors.core.agent import offers, one_off, ports, rolling, successors, trial
 from quaestor_actors.core.agent.launch import OF_JOB
+from quaestor_actors.core.agent.offers import Offers
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import (
     DeadlinesDue,
@@ -27,6 +28,7 @@ from quaestor_actors.core.agent.state import (
     Group,
     MemberFact,
     MembersReconfigured,
+    OffersAnswered,
     Phase,
     ReplaceAll,
     RestartMember,
@@ -35,7 +37,7 @@ from quaestor_actors.core.agent.state import (
     StartAll,
     StopAll,
 )
-from quaestor_actors.core.agent.successors import Fate
+from quaestor_actors.core.agent.successors import Fate, Verdict
 from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.member import lifecycle
 from quaestor_actors.core.member.state import (
@@ -150,6 +152,12 @@ class _Decision:
         self._effects: list[Effect] = []
         self._notices: list[Notice] = []
         self._idle: set[str] = set()
+        self._confirmed: set[str] = set()
+        """The processes that all balancers offer at this moment."""
+        self._refused: dict[str, str] = {}
+        """Those whose time for that is over, with the reason."""
+        self._ready: set[str] = set()
+        """The successors that take over as soon as they are confirmed."""
         self._is_run_due = False
         self._now = now
         self._rules = rules
@@ -221,6 +229,8 @@ class _Decision:
             case RunDue():
                 self._is_run_due = True
                 self._apply(list(self._group.configured), StartRequested(reason=event.reason))
+            case OffersAnswered():
+                self._take_answers(event)
             case DeadlinesDue():
                 due = [m.member_id for m in self._everyone if m.deadline is not None and m.deadline <= self._now]
                 self._apply(due, DeadlinePassed())
@@ -367,6 +377,7 @@ class _Decision:
             for notice in sorted(notices, key=lambda each: order.index(each.member_id)):
                 self._handle_notice(notice)
         self._release_held()
+        self._judge_unconfirmed()
         if self._rules.is_one_off:
             self._advance_one_off()
         else:
@@ -380,6 +391,7 @@ class _Decision:
         gone = [n for n, m in self._members.items() if n not in self._group.configured and m.state in AT_REST]
         retired = {name: self._members.pop(name).incarnation for name in gone}
         self._note_retired(retired)
+        self._note_asked()
         self._note_settling()
 
     def _forget_ended(self) -> None:
@@ -469,7 +481,7 @@ class _Decision:
 
     def _advance_rollout(self) -> None:
         group = self._group
-        progress = rolling.advanced(group.rollout, self._members)
+        progress = rolling.advanced(group.rollout, self._members, group.offers.unconfirmed)
         if progress.is_active and group.phase not in {Phase.RUNNING, Phase.WAITING}:
             progress = rolling.aborted(progress, group.reason or "the agent stops")
         if progress != group.rollout:
@@ -498,6 +510,7 @@ class _Decision:
             dict.fromkeys(rollout.left, by_hand),
             max_surge=max_surge,
             beside=frozenset(self._beside),
+            unconfirmed=self._group.offers.unconfirmed,
         )
         begun = {**choice.replaced, **choice.followed}
         rollout = rolling.begun(rollout, self._members, [name for name in rollout.left if name in begun])
@@ -507,6 +520,7 @@ class _Decision:
         self._group = replace(self._group, rollout=rollout)
         left_to_change = self._group.trial.left()
         self._take_on(n for n in choice.replaced if n in left_to_change and goals[n] != self._group.configured.get(n))
+        self._await_offers([*down, *choice.replaced])
         for name, reason in choice.replaced.items():
             self._apply([name], ReplaceRequested(reason=reason, by_hand=reason == by_hand))
         for name, reason in choice.followed.items():
@@ -600,6 +614,7 @@ class _Decision:
         """Give members the new specification; their processes end now, or they have none."""
         if names := list(names):
             self._use_trial(trial.take(self._group.trial, names, self._now, is_proven=False))
+            self._await_offers(names)
 
     def _start_with(self, goals: Mapping[str, str]) -> None:
         """Let new members, and those without a process, start with the new specification."""
@@ -687,7 +702,10 @@ class _Decision:
 
     def _advance_change(self) -> None:
         """Let successors that serve take over, and stop the change if a new process has failed."""
-        change = trial.judge(self._group.trial, self._members, self._beside, self._now, self._rules.settle_s)
+        waiting = {beside(name) for name in self._beside if self._awaits_offer(name)} | self._group.offers.unconfirmed
+        change = trial.judge(
+            self._group.trial, self._members, self._beside, self._now, self._rules.settle_s, unconfirmed=waiting
+        )
         self._use_trial(change)
         if change.is_open and self._group.phase is Phase.GAVE_UP and trial.count_missing(change, self._members):
             # The change may be the remedy.
@@ -708,9 +726,15 @@ class _Decision:
             return
         change, by_hand = self._group.trial, name in self._group.rollout.under_way
         verdict = successors.judged(successor, member, change, goal=self._goal_of(name), by_hand=by_hand)
+        # Without a trial or an operator, there is nothing that could fail. So both processes serve on.
+        may_fail = by_hand or (change.is_open and name in change.left())
+        if may_fail and verdict.fate in {Fate.WAITS, Fate.TAKES_OVER} and beside(name) in self._refused:
+            verdict = Verdict(fate=Fate.FAILED, reason=self._refused[beside(name)])
         match verdict.fate:
             case Fate.WAITS:
                 return
+            case Fate.TAKES_OVER if self._awaits_offer(name):
+                self._ready.add(name)
             case Fate.TAKES_OVER:
                 self._switch(name)
             case Fate.NOT_NEEDED:
@@ -719,7 +743,8 @@ class _Decision:
                 if change.is_open and name in change.left():
                     self._use_trial(trial.fail(change, name, verdict.reason))
                 if by_hand:
-                    why = f"{name} did not serve after its restart: {verdict.reason}"
+                    what = "" if beside(name) in self._refused else " did not serve after its restart"
+                    why = f"{name}{what}: {verdict.reason}"
                     self._group = replace(self._group, rollout=rolling.aborted(self._group.rollout, why))
                 self._stop_beside(name, f"{verdict.reason}; the previous process keeps running")
             case _:
@@ -735,6 +760,8 @@ class _Decision:
         self._beside[name] = replace(former, member_id=beside(name))
         if self._group.trial.is_open and name in self._group.trial.left():
             self._use_trial(trial.take(self._group.trial, [name], self._now, is_proven=True))
+        if beside(name) not in self._confirmed:
+            self._await_offers([name])
         self._effects.append(SwitchProcesses(member_id=name))
         if self._rules.probed:
             self._effects.append(StartProbe(member_id=name, incarnation=successor.incarnation))
@@ -751,5 +778,81 @@ class _Decision:
             at = min(one_off.list_deadlines(change, self._members, self._rules.max_run_s).values(), default=None)
         else:
             at = trial.find_settle_time(change, self._members, self._beside, self._rules.settle_s)
+            # After the settling time, only the balancers' answer is missing.
+            at = None if at is not None and at <= self._now and self._group.offers.asked else at
         if at != self._group.settles_at:
             self._group = replace(self._group, settles_at=at)
+
+    # What the balancers offer
+
+    def _use_offers(self, changed: Offers) -> None:
+        if changed is not self._group.offers:
+            self._group = replace(self._group, offers=changed)
+
+    def _await_offers(self, names: list[str]) -> None:
+        """Go on only when the balancers offer the next processes of these members."""
+        if names and self._rules.offer_limit_s is not None:
+            self._use_offers(replace(self._group.offers, unconfirmed=self._group.offers.unconfirmed.union(names)))
+
+    def _awaits_offer(self, name: str) -> bool:
+        """Return whether the successor of a member needs an answer of the balancers, and has none."""
+        if self._rules.offer_limit_s is None or name not in self._members or beside(name) in self._confirmed:
+            return False
+        return offers.is_separate(self._beside[name], self._members[name])
+
+    def _take_answers(self, event: OffersAnswered) -> None:
+        limit_s = self._rules.offer_limit_s
+        for answer in event.answers:
+            name, process = answer.member_id, self._find(answer.member_id)
+            if name not in self._group.offers.asked or process is None or process.incarnation != answer.incarnation:
+                continue
+            self._use_offers(offers.note(self._group.offers, answer, self._now))
+            if not answer.objection:
+                self._confirmed.add(name)
+            elif limit_s is not None and self._now >= self._group.offers.objections[name].since + limit_s:
+                self._refused[name] = f"its new process was not offered within {limit_s:g} s: {answer.objection}"
+
+    def _judge_unconfirmed(self) -> None:
+        """Stop what waits for a member that is not offered in time, and forget the members that nothing waits for."""
+        if not (unconfirmed := self._group.offers.unconfirmed):
+            return
+        for name in sorted(unconfirmed & self._refused.keys()):
+            if self._group.trial.is_open and self._group.trial.changes(name):
+                self._use_trial(trial.fail(self._group.trial, name, self._refused[name]))
+            if name in self._group.rollout.under_way:
+                aborted = rolling.aborted(self._group.rollout, f"{name}: {self._refused[name]}")
+                self._group = replace(self._group, rollout=aborted)
+        group = self._group
+        has_outdated = bool(rolling.outdated(self._members, group.configured))
+        awaited = frozenset(
+            name
+            for name in unconfirmed
+            if self._rules.offer_limit_s is not None
+            and name not in group.rollout.left
+            and offers.can_be_offered(self._members.get(name), group.configured.get(name))
+            and (has_outdated or name in group.rollout.under_way or (group.trial.is_open and group.trial.changes(name)))
+        )
+        if awaited != unconfirmed:
+            self._use_offers(replace(group.offers, unconfirmed=awaited))
+
+    def _note_asked(self) -> None:
+        """Name the processes for whose next step only the balancers' answer is missing."""
+        change, unconfirmed = self._group.trial, self._group.offers.unconfirmed
+        # A process may be offered at first, and withheld before it has proven the change.
+        is_proving = change.is_open and not change.is_proven
+
+        def is_due(process: Member) -> bool:
+            is_settling = is_proving and self._now < process.since + self._rules.settle_s
+            return process.state is MemberState.SERVING and not is_settling
+
+        # On a shared port, the balancers may still be connected to the previous process.
+        members = (
+            self._members[name] for name in sorted(unconfirmed & self._members.keys()) if name not in self._beside
+        )
+        seconds = (
+            second
+            for name, second in self._beside.items()
+            if self._awaits_offer(name) and (name in self._ready or is_proving)
+        )
+        asked = (each.member_id for each in (*seconds, *members) if is_due(each))
+        self._use_offers(offers.ask_about(self._group.offers, tuple(asked)))

@@ -45,6 +45,7 @@ def choose(
     *,
     max_surge: int = 0,
     beside: AbstractSet[str] = frozenset(),
+    unconfirmed: AbstractSet[str] = frozenset(),
 ) -> Choice:
     """Return the members to replace now.
 
@@ -59,6 +60,7 @@ def choose(
         by_hand: members of a rolling restart whose turn is still to come, each with the reason.
         max_surge: how many members may have a second process; 0: each process ends before the next one starts.
         beside: members that have one.
+        unconfirmed: members that the balancers do not offer again yet.
     """
     replaced: dict[str, str] = {}
     followed: dict[str, str] = {}
@@ -67,12 +69,14 @@ def choose(
         if member.state in FREE and name not in beside and reason is not None:
             replaced[name] = reason
     slots = max_unavailable - sum(member.state in AWAY for name, member in members.items() if name in configured)
+    unfinished = {name for name in unconfirmed if name in members and members[name].state in UP}
+    slots -= len(unfinished)
     for name, member in members.items():
-        if member.state not in UP or name in replaced or name in beside:
+        if member.state not in UP or name in replaced or name in beside or name in unfinished:
             continue
         reason = _reason_to_replace(member, configured, by_hand)
         if max_surge and reason is not None:
-            if len(beside) + len(followed) < max_surge:
+            if len(unfinished.union(beside)) + len(followed) < max_surge:
                 followed[name] = reason
             continue
         if slots <= 0:
@@ -145,10 +149,10 @@ def without(rollout: Rollout, name: str) -> Rollout:
     return replace(rollout, left=tuple(other for other in rollout.left if other != name))
 
 
-def advanced(rollout: Rollout, members: Mapping[str, Member]) -> Rollout:
+def advanced(rollout: Rollout, members: Mapping[str, Member], unconfirmed: AbstractSet[str] = frozenset()) -> Rollout:
     """Return the rollout without the members that are finished.
 
-    A member is finished when it serves again, has done its work, was stopped, or left the configuration.
+    A member is finished when it serves and is offered again, has done its work, was stopped, or left the configuration.
     """
     if not rollout.is_active:
         return rollout
@@ -158,7 +162,8 @@ def advanced(rollout: Rollout, members: Mapping[str, Member]) -> Rollout:
         member = members.get(name)
         if member is None or (member.incarnation == before and not member.wanted):
             continue
-        if member.incarnation == before or member.state is MemberState.STARTING:
+        awaits_offer = member.state in UP and name in unconfirmed
+        if member.incarnation == before or member.state is MemberState.STARTING or awaits_offer:
             under_way[name] = before
         elif member.state not in HAS_SERVED and not member.completed:
             return aborted(replace(rollout, left=left), f"{name} did not serve after its restart: {member.reason}")

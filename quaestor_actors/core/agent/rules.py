@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quaestor_actors.core.agent.offers import LEAST_LIMIT_S
 from quaestor_actors.core.agent.one_off import DEFAULT_LIMIT_S
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import MemberRules
@@ -16,6 +17,7 @@ STARTS_PER_PROCESSOR = 4
 def rules_of(agent: AgentSpec, cluster: ClusterSpec, *, processors: int) -> MemberRules:
     """Return the rules for an agent's members; the cluster's values apply where the agent has none."""
     probe, stop, restart = agent.probe, agent.stop, agent.restart
+    is_offered = agent.service_names and not agent.exclude_from_registry and (cluster.balancer or cluster.stores)
     return MemberRules(
         startup_deadline_s=agent.startup_deadline_s,
         response_timeout_s=cluster.response_timeout_s if probe.timeout_s is None else probe.timeout_s,
@@ -42,6 +44,7 @@ def rules_of(agent: AgentSpec, cluster: ClusterSpec, *, processors: int) -> Memb
         max_unavailable=agent.recycling.max_unavailable,
         max_surge=max_surge_of(agent),
         settle_s=agent.recycling.settle_s,
+        offer_limit_s=max(agent.startup_deadline_s, LEAST_LIMIT_S) if is_offered else None,
         is_job=agent.job is not None,
         max_run_s=agent.max_run_s or DEFAULT_LIMIT_S,
     )

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from types import MappingProxyType
 
+from quaestor_actors.core.agent.offers import Answer, Offers
 from quaestor_actors.core.agent.rolling import BY_HAND, Rollout
 from quaestor_actors.core.agent.trial import Stage, Trial
 from quaestor_actors.core.member.state import Fact, Member, own_name
@@ -50,6 +51,8 @@ class Group:
     """The last change of the specification."""
     ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """The fixed port of each member in the newest specification."""
+    offers: Offers = field(default_factory=Offers)
+    """The new processes that the balancers have still to offer."""
     ends_first: bool = False
     """Whether members end before their successors start, because a port is not free until then."""
     has_completed: bool = False
@@ -183,6 +186,13 @@ class RunDue:
     reason: str
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OffersAnswered:
+    """The balancers have answered about processes of `Offers.asked`."""
+
+    answers: tuple[Answer, ...]
+
+
 @dataclass(frozen=True, slots=True)
 class DeadlinesDue:
     """The deadline of any member may have passed."""
@@ -199,5 +209,6 @@ Event = (
     | RestartMember
     | RestartRolling
     | RunDue
+    | OffersAnswered
     | DeadlinesDue
 )

@@ -206,15 +206,23 @@ def find_failure(member: Member, since: float = 0.0) -> str:
 
 
 def judge(
-    trial: Trial, members: Mapping[str, Member], beside: Mapping[str, Member], now: float, settle_s: float
+    trial: Trial,
+    members: Mapping[str, Member],
+    beside: Mapping[str, Member],
+    now: float,
+    settle_s: float,
+    *,
+    unconfirmed: AbstractSet[str] = frozenset(),
 ) -> Trial:
-    """Return the trial after a check of the processes that have the new specification."""
+    """Return the trial after a check of its processes. Those that are `unconfirmed` by the balancers prove nothing."""
     if trial.stopped or (trial.is_proven and trial.former is None):
         return trial
     for name, failure in _find_failures(trial, members):
         return fail(trial, name, failure)
-    if not trial.is_proven and any(at <= now for at in _settle_times(trial, members, beside, settle_s)):
-        trial = replace(trial, is_proven=True)
+    if not trial.is_proven:
+        own, second = ({n: m for n, m in each.items() if m.member_id not in unconfirmed} for each in (members, beside))
+        if any(at <= now for at in _settle_times(trial, own, second, settle_s)):
+            trial = replace(trial, is_proven=True)
     attempts = {name: at for name, at in trial.attempts.items() if _is_open_attempt(trial, name, members.get(name))}
     return trial if attempts == trial.attempts else replace(trial, attempts=MappingProxyType(attempts))
 

@@ -76,6 +76,8 @@ class MemberRules:
     """How many members may have a successor beside them, which serves before the old process ends; 0: none."""
     settle_s: float = 0.0
     """How long the first member with a changed specification must serve before the others follow."""
+    offer_limit_s: float | None = None
+    """How long balancers may object to a new process; None: no balancer gets these members, so nobody is asked."""
     is_job: bool = False
     """The member runs only when `core.job.runs` says so."""
     is_one_off: bool = False

@@ -181,6 +181,8 @@ def _replacement_fields(group: Group, *, is_one_off: bool) -> dict[str, Any]:
     to_replace = {*group.rollout.left, *group.rollout.under_way, *old, *coming}
     if is_one_off:
         finished = one_off.find_finished(change)
+    elif change.is_open and any(map(change.changes, group.offers.unconfirmed)):
+        finished = Stage.WAIT
     else:
         finished = change.stage if group.phase is Phase.DONE else trial.find_finished(change, group.members)
     return {

@@ -1,0 +1,195 @@
+"""An old process stays until every balancer offers its successor: whole trees on the stopped clock."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.simple_tree import SimpleTree, agent, cluster, simple_tree
+
+from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.launcher import ChangeJudged, Reload
+from quaestor_actors.core.agent.offers import LEAST_LIMIT_S
+from quaestor_actors.core.change.planning import RunningMember, plan_change
+from quaestor_actors.core.member.state import Health
+from quaestor_actors.core.operator.change import Change
+from quaestor_actors.core.registry.store_followers import FOLLOW_S
+from quaestor_actors.core.spec import AgentSpec, BalancerSpec, RecyclingSpec, StoreSpec
+
+Start = Callable[..., SimpleTree]
+
+FREE = agent("Web", ports=(), recycling=RecyclingSpec(settle_s=0.0))
+STOPS_FIRST = replace(FREE, recycling=RecyclingSpec(settle_s=0.0, max_surge=0))
+
+
+@pytest.fixture
+def begin(tmp_path: Path) -> Iterator[Start]:
+    with ExitStack() as stack:
+
+        def run(*agents: AgentSpec, **changes: Any) -> SimpleTree:
+            spec = cluster(*agents, **{"balancer": BalancerSpec(frontends=2), **changes})
+            tree = stack.enter_context(simple_tree(tmp_path, spec))
+            tree.bystander.has_changed = True
+            tree.world.usual_health = Health.SERVING
+            tree.pass_time(1.0)
+            return tree
+
+        yield run
+
+
+def withhold_new(tree: SimpleTree) -> Callable[[], None]:
+    """Let one frontend withhold all locations that it does not know yet; return what ends that."""
+    known = set(tree.discoverable)
+    tree.world.withholds = lambda frontend, each: frontend == 2 and each.location.port not in known
+    return lambda: setattr(tree.world, "withholds", lambda *_: False)
+
+
+def alive(tree: SimpleTree) -> set[int]:
+    return {process.pid for processes in tree.members.values() for process in processes}
+
+
+def test__rolling_restart__each_old_process_stays_until_all_frontends_offer_its_successor(begin: Start) -> None:
+    tree = begin(FREE)
+    old, offer = alive(tree), withhold_new(tree)
+    tree.command(Command.RESTART_ROLLING, "Web")
+    tree.pass_time(3.0)
+    assert old < alive(tree)
+    assert len(tree.discoverable) == 3
+    assert "its new process is not offered yet: balancer/2 does not offer Web" in tree.shown("Web/1").reason
+    offer()
+    tree.pass_time(2.0)
+    assert (len(alive(tree)), old & alive(tree)) == (2, set())
+    assert "not offered" not in tree.shown("Web/1").reason
+
+
+@pytest.mark.parametrize(("spec", "kept"), [(FREE, 2), (STOPS_FIRST, 1)], ids=["successor", "stops first"])
+def test__rolling_restart__fails_with_the_reason_of_the_balancer(begin: Start, spec: AgentSpec, kept: int) -> None:
+    tree = begin(spec)
+    old = alive(tree)
+    withhold_new(tree)
+    tree.command(Command.RESTART_ROLLING, "Web")
+    tree.pass_time(LEAST_LIMIT_S + 2)
+    (aborted,) = (each.aborted for each in tree.status().agents if each.aborted)
+    assert "not offered within 10 s: balancer/2 " in aborted
+    assert aborted.endswith("its request capacity is 0; Web/2 not restarted")
+    assert (len(alive(tree)), len(old & alive(tree))) == (2, kept)
+
+
+@pytest.mark.parametrize(("actor", "kept"), [("agents", 1), ("registry", 2), ("balancer/2", 2), ("root", 2)])
+def test__actor_dies_meanwhile__the_wait_goes_on(begin: Start, actor: str, kept: int) -> None:
+    tree = begin(FREE if kept == 2 else STOPS_FIRST, stores=(StoreSpec(endpoints=(("etcd", 2379),)),))
+    old, offer = alive(tree), withhold_new(tree)
+    tree.command(Command.RESTART_ROLLING, "Web")
+    tree.pass_time(1.0)
+    tree.kill(actor)
+    tree.pass_time(3.0)
+    assert len(old & alive(tree)) == kept
+    offer()
+    tree.pass_time(5.0)
+    assert (len(alive(tree)), old & alive(tree)) == (2, set())
+
+
+def test__frontend_that_hangs__is_named(begin: Start) -> None:
+    tree = begin(FREE)
+    old = alive(tree)
+    tree.hang(tree.process_of_actor("balancer/2"))
+    tree.command(Command.RESTART_ROLLING, "Web")
+    tree.pass_time(4.0)
+    assert old < alive(tree)
+    assert tree.shown("Web/1").reason.endswith("the actor balancer/2 does not answer within 1.5 s")
+
+
+def test__cluster_with_etcd_and_no_balancer__gives_the_followers_of_etcd_a_moment(begin: Start) -> None:
+    tree = begin(FREE, balancer=None, stores=(StoreSpec(endpoints=(("etcd", 2379),)),))
+    old = alive(tree)
+    tree.command(Command.RESTART_ROLLING, "Web/1")
+    tree.pass_time(FOLLOW_S * 0.9)
+    assert old < alive(tree)
+    tree.pass_time(FOLLOW_S)
+    assert len(old & alive(tree)) == 1
+
+
+def test__members_that_no_balancer_offers__are_replaced_without_delay(begin: Start) -> None:
+    tree = begin(FREE)
+    old = alive(tree)
+    tree.world.withholds = lambda *_: True
+    tree.command(Command.RESTART_ROLLING, "Web")
+    assert not old & alive(tree)
+
+
+@pytest.mark.parametrize(("spec", "kept"), [(FREE, 2), (STOPS_FIRST, 1)], ids=["successor", "stops first"])
+def test__replacement_without_a_trial__waits_without_a_limit(begin: Start, spec: AgentSpec, kept: int) -> None:
+    """As in a rollback: there is no other configuration to return to."""
+    tree = begin(spec)
+    old, offer = alive(tree), withhold_new(tree)
+    tree.reload(replace(tree.spec, agents=(replace(spec, arguments="v2"),)))
+    tree.pass_time(3 * LEAST_LIMIT_S)
+    assert len(old & alive(tree)) == kept
+    offer()
+    tree.pass_time(2.0)
+    assert (len(alive(tree)), old & alive(tree)) == (2, set())
+
+
+def try_out(tree: SimpleTree, new: AgentSpec) -> None:
+    """Begin a change as the launcher does."""
+    spec = replace(tree.spec, agents=(new,))
+    steps = plan_change(tree.spec, None, spec, dict.fromkeys(tree.members, RunningMember())).steps
+    tree.send(tree.root, Reload(spec=spec, change=Change(number=2, former=tree.spec, steps=steps)))
+    tree.settle()
+
+
+def verdicts(tree: SimpleTree) -> list[str]:
+    return [each.verdict.fault for each in tree.heard if isinstance(each, ChangeJudged)]
+
+
+CHANGES = {
+    "successor": (FREE, replace(FREE, arguments="v2"), 2),
+    "stops first": (STOPS_FIRST, replace(STOPS_FIRST, arguments="v2"), 1),
+    "rename": (FREE, replace(FREE, agent_type="Shop"), 2),
+    "scale down": (STOPS_FIRST, replace(STOPS_FIRST, arguments="v2", process_count=1), 1),
+}
+
+
+@pytest.mark.parametrize("is_offered_in_time", [True, False])
+@pytest.mark.parametrize("name", CHANGES)
+def test__change__is_good_only_when_its_processes_are_offered(
+    begin: Start, name: str, *, is_offered_in_time: bool
+) -> None:
+    first, new, kept = CHANGES[name]
+    tree = begin(first)
+    old, offer = alive(tree), withhold_new(tree)
+    try_out(tree, new)
+    tree.pass_time(1.0)
+    assert (verdicts(tree), len(old & alive(tree))) == ([], kept)
+    if is_offered_in_time:
+        offer()
+        tree.pass_time(1.0)
+        assert verdicts(tree) == [""]
+    else:
+        tree.pass_time(LEAST_LIMIT_S + 1)
+        (failure,) = verdicts(tree)
+        assert failure.startswith(f"{new.agent_type}/1: its new process was not offered within 10 s: balancer/2 ")
+        assert len(old & alive(tree)) == kept
+
+
+def test__process_that_is_withheld_while_it_settles__proves_nothing(begin: Start) -> None:
+    tree = begin(FREE)
+    known = set(tree.discoverable)
+    try_out(tree, replace(FREE, agent_type="Shop", recycling=RecyclingSpec(settle_s=2.0)))
+    tree.pass_time(1.0)
+    tree.world.withholds = lambda _, each: each.location.port not in known
+    tree.pass_time(2.0)
+    assert verdicts(tree) == []
+
+
+def test__at_rest__nobody_is_asked(begin: Start) -> None:
+    tree = begin(STOPS_FIRST)
+    try_out(tree, replace(STOPS_FIRST, arguments="v2"))
+    tree.pass_time(1.0)
+    assert verdicts(tree) == [""]
+    tree.world.withholds = lambda *_: pytest.fail("a balancer was asked")
+    tree.pass_time(10.0)
