@@ -79,10 +79,10 @@ def test__changed_file__touches_only_what_changed(cluster: Cluster) -> None:
     planned = cluster.run("plan", "-c", str(new.directory))
     assert planned.returncode == 0
     assert planned.stdout.splitlines() == [
-        "replace  B/1: commandLineArguments: 100000 -> 200000",
-        "replace  B/2: commandLineArguments: 100000 -> 200000",
-        "stop     Gone: 1 member, no longer configured",
-        "start    New: 1 member, added",
+        "start    New: 1 member, added (step 1)",
+        "replace  B/1: commandLineArguments: 100000 -> 200000 (step 2: stops first, because it has no health check)",
+        "replace  B/2: commandLineArguments: 100000 -> 200000 (step 2: stops first, because it has no health check)",
+        "stop     Gone: 1 member, no longer configured (step 4: two processes run for a moment, as New starts first)",
     ]
     (new.directory / "quaestor.cluster.config.yml").rename(cluster.directory / "quaestor.cluster.config.yml")
     # The launcher notices the file without a signal.
