@@ -46,6 +46,7 @@ from quaestor_actors.config.loaded import LoadedCluster
 from quaestor_actors.config.managed_etcd import EtcdAgent, read_etcd_agent, with_derived_arguments
 from quaestor_actors.config.metrics import read_metrics
 from quaestor_actors.config.notify import read_notify
+from quaestor_actors.config.step_digest import compute_step_digest
 from quaestor_actors.config.store import check_store_keys, store_spec, warn_of_other_stores
 from quaestor_actors.config.yaml.report import Place, Report, place_of
 from quaestor_actors.config.yaml.values import is_null
@@ -400,7 +401,14 @@ def _specs(agents: tuple[AgentSection, ...], etcd: EtcdAgent | None, context: _C
             check_probe(agent, context.report)
         # Every host uses etcd, so every specification has its agent, even where etcd does not run.
         if agent.is_here or agent.agent_type == KEY_VALUE_STORE:
-            specs.append(_spec(agent, etcd, depends_on.get(agent.agent_type, ()), context))
+            spec = _spec(agent, etcd, depends_on.get(agent.agent_type, ()), context)
+            if agent.floating is not None and agent.agent_type in one_off:
+                digest = compute_step_digest(
+                    agent.section.keys, spec, cluster=context.cluster, directory=context.folder
+                )
+                # Each host has the member: it runs there, or takes the result of another host.
+                spec = replace(spec, step_digest=digest, numbers=(1,))
+            specs.append(spec)
     return tuple(specs)
 
 

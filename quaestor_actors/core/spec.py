@@ -291,6 +291,8 @@ class AgentSpec:
     """A member's process ends before its next one starts, because both would use the same data."""
     max_run_s: float | None = None
     """How long a one-off step may run in a change; None: the default. A job has its limit in `job`."""
+    step_digest: str = field(default="", compare=False)
+    """Of a floating one-off step: equal on all hosts that share its run. Empty: the agent is no such step."""
 
     @property
     def is_builtin_balancer(self) -> bool:
@@ -547,9 +549,10 @@ class ClusterSpec:
 
     @property
     def one_off_steps(self) -> frozenset[str]:
-        """The agents that others wait for until they have completed."""
+        """The agents that others wait for until they have completed; for a floating one, on any host."""
+        floating = {agent.agent_type for agent in self.agents if agent.step_digest}
         awaited = (each for agent in self.agents for each in agent.depends_on)
-        return frozenset(name for name, condition in awaited if condition is Condition.COMPLETED)
+        return frozenset(name for name, condition in awaited if condition is Condition.COMPLETED) | floating
 
     @property
     def has_other_hosts(self) -> bool:

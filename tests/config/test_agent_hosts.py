@@ -126,7 +126,10 @@ def test__dependencies__must_run_on_all_hosts_of_the_agent(tmp_path: Path) -> No
         "agents[2].dependsOn[0]: A does not run on a3, but B does; let both run there, or remove this",
         "agents[3].dependsOn[0]: A does not run on a3, but C does; let both run there, or remove this",
         "agents[4].dependsOn[0]: A does not run on a3, but D does; let both run there, or remove this",
-        "agents[5].dependsOn[0]: D floats, so it may run on another host; wait for an agent that does not float",
+        (
+            "agents[5].dependsOn[0]: D floats, so it may run on another host; wait for an agent that does not float, "
+            "or for completed if it is a one-off step"
+        ),
     ]
 
 

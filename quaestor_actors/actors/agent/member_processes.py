@@ -106,6 +106,8 @@ class MemberProcesses:
         """The members whose output `follow_outputs` has to follow: their processes, and the status of their logs."""
         self._killed: set[str] = set()
         """The members to which this supervisor has sent SIGKILL."""
+        self._last_marks: dict[str, str] = {}
+        """Of the last process of each member."""
 
     # Starting and finding
 
@@ -125,7 +127,7 @@ class MemberProcesses:
         is_taken = launch.port is not None and self._outside.ports.is_taken(host, port)
         if is_taken and not self._can_share(beside(name) if name == effect.member_id else name, launch, spec, port):
             return self._port_taken(effect, port, others)
-        mark = f"{self._agent_tag} {name} {effect.incarnation} {port}"
+        mark = self._last_marks[name] = f"{self._agent_tag} {name} {effect.incarnation} {port}"
         group = self._group_for(name, launch, mark) if spec.has_limits else None
         try:
             watched = self._outside.processes.spawn(
@@ -224,6 +226,10 @@ class MemberProcesses:
 
     def adopt(self, member: Member) -> bool:
         """Watch the recorded process of a member; return whether it still runs."""
+        if member.port is not None and member.member_id == own_name(member.member_id):
+            self._last_marks[member.member_id] = (
+                f"{self._agent_tag} {member.member_id} {member.incarnation} {member.port}"
+            )
         watched = self._outside.processes.watch(member.process) if member.process else None
         if watched is not None:
             self._watch(member.member_id, member.incarnation, watched, is_foreign=member.foreign)
@@ -247,6 +253,12 @@ class MemberProcesses:
                     FoundProcess(member_id=member_id, incarnation=int(incarnation), port=int(port), process=process)
                 )
         return found
+
+    def find_remains(self, member_id: str) -> list[ProcessId]:
+        """Return what the ended processes of a member have started and left running."""
+        # The whole mark also finds those that have overwritten their environment, as databases do.
+        prefixes = filter(None, (f"{self._agent_tag} {member_id} ", self._last_marks.get(member_id)))
+        return list(dict.fromkeys(each for prefix in prefixes for each in self._outside.processes.find_remains(prefix)))
 
     def end_duplicate(self, duplicate: FoundProcess) -> None:
         """Kill the second process of a member."""
@@ -312,7 +324,7 @@ class MemberProcesses:
 
         It is empty if there is none, or if the process may take the member's place on its port.
         """
-        if self.spec.ports and self.spec.probe.kind is not ProbeKind.NONE:
+        if self.spec.ports and self.spec.probe.kind is not ProbeKind.NONE and not self.spec.never_run_twice:
             return ""
         left = self._outside.processes.find_remains(f"{self._agent_tag} {member_id} {incarnation} ")
         return next((f"pid {each.pid}" for each in left), "")

@@ -1,5 +1,7 @@
 """Ends the processes that an agent's members have started and left behind, once their member is stopped for good.
 
+With `neverRunTwice` they also end before the member's next process starts.
+
 To find them takes a look at every process of the machine. After one look, all agents whose members end within the next
 tenth of a second look together.
 """
@@ -54,6 +56,11 @@ class MemberRemains:
         """Whether all of them have ended."""
         return not self._requested and not self._ending
 
+    @property
+    def ending(self) -> list[int]:
+        """The pids of those that have got a signal, and still run."""
+        return [watched.process.pid for watched in self._ending.values()]
+
     def add(self, effect: EndRemains) -> None:
         """Remember a member that has ended."""
         self._requested[own_name(effect.member_id), effect.incarnation] = effect.force
@@ -78,15 +85,19 @@ class MemberRemains:
                 continue
             member_id, incarnation, _ = tag.removeprefix(start).rsplit(" ", 2)
             force = requested.get((member_id, None), requested.get((member_id, int(incarnation))))
-            if force is None or (watched := self._processes.watch(process)) is None:
-                continue
-            self._owner.log.info("%s left %s running: ending it, too", member_id, process)
-            self._ending[watched.pidfd] = watched
-            self._owner.watch(watched.pidfd, partial(self._ended, watched))
-            self._processes.kill(watched, signal.SIGKILL if force else polite)
-            self._processes.kill(watched, signal.SIGCONT)
-        if self._ending:
-            self._owner.wake_at(WAKE_KEY, self._owner.outside.clock() + PATIENCE_S)
+            if force is not None:
+                self.end_process(member_id, process, signal.SIGKILL if force else polite)
+
+    def end_process(self, member_id: str, process: ProcessId, number: signal.Signals) -> None:
+        """Signal one of them if it still runs, and watch for its end."""
+        if (watched := self._processes.watch(process)) is None:
+            return
+        self._owner.log.info("%s left %s running: ending it, too", member_id, process)
+        self._ending[watched.pidfd] = watched
+        self._owner.watch(watched.pidfd, partial(self._ended, watched))
+        self._processes.kill(watched, number)
+        self._processes.kill(watched, signal.SIGCONT)
+        self._owner.wake_at(WAKE_KEY, self._owner.outside.clock() + PATIENCE_S)
 
     def _look(self, folder: str) -> dict[ProcessId, str] | None:
         """Return the remains of all agents; None: it is too early for another look."""

@@ -18,7 +18,7 @@ from quaestor_actors.core.agent import earlier_specs
 from quaestor_actors.core.agent.launch import fingerprints
 from quaestor_actors.core.agent.state import Group, MembersReconfigured
 from quaestor_actors.core.hosts.floating import reconfigured
-from quaestor_actors.core.member.state import Member, own_name
+from quaestor_actors.core.member.state import Member, MemberRules, own_name
 from quaestor_actors.core.operator.masking import without_values
 from quaestor_actors.core.operator.secret_values import select_secrets
 from quaestor_actors.core.spec import AgentSpec
@@ -31,6 +31,8 @@ class Specifications:
         """Take the first plan, and the cluster's runtime directory."""
         self._directory = directory
         self._earlier: earlier_specs.EarlierSpecs = {}
+        self._alone: set[str] = set()
+        """The fingerprints of processes that were started with `neverRunTwice`."""
         self._secrets: frozenset[str] = frozenset()
         """The secrets from `envFile` of all plans so far: a process may have any of them."""
         self.take(plan)
@@ -55,6 +57,15 @@ class Specifications:
     def remember(self, members: Mapping[str, Member], spec: AgentSpec) -> None:
         """Remember the specification from which members were started, before another one comes."""
         self._earlier = earlier_specs.remembered(self._earlier, members, spec)
+        self._alone = {members[name].fingerprint for name, (_, each) in self._earlier.items() if each.never_run_twice}
+
+    def choose_rules(self, group: Group) -> MemberRules:
+        """Return the rules of the plan. A change that takes `neverRunTwice` away still starts no successor."""
+        former = self.plan.former
+        old = (self._alone - {*self._fingerprints.values()}) if self._alone else ()
+        is_left = bool(old) and any(member.fingerprint in old for member in group.members.values())
+        is_alone = is_left or (former is not None and former.never_run_twice)
+        return replace(self.plan.rules, max_surge=0) if is_alone else self.plan.rules
 
     def reconfiguration(self) -> MembersReconfigured:
         """Return the event by which the agent's group learns of the plan."""

@@ -19,6 +19,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors import event_ring
 from quaestor_actors.actors.agent import gate, member_outputs, member_remains, offer_requests
+from quaestor_actors.actors.agent.deferred_starts import DeferredStarts
 from quaestor_actors.actors.agent.gate import AgentGate
 from quaestor_actors.actors.agent.host_starts import HostStarts
 from quaestor_actors.actors.agent.host_watch import HostWatch
@@ -65,7 +66,7 @@ from quaestor_actors.core.agent.state import (
     StartAll,
     StopAll,
 )
-from quaestor_actors.core.hosts.grants import JobRecord
+from quaestor_actors.core.hosts.grants import JobRecord, StepRequest, StepResult
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import (
     CHECKED,
@@ -117,6 +118,8 @@ class _Reported:
     command: int
     job: view.JobView | None
     record: JobRecord | None
+    step_request: StepRequest | None
+    step_result: StepResult | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,6 +138,7 @@ class AgentSupervisor(CarriedActor):
     _registrations: AgentRegistrations
     _processes: MemberProcesses
     _remains: MemberRemains
+    _deferred: DeferredStarts
     _notes: AgentNotes
     _ring: EventRing
     _log_directory: Path
@@ -272,6 +276,7 @@ class AgentSupervisor(CarriedActor):
         )
         self._processes.control_plane = message.plan.control_plane
         self._remains = MemberRemains(self, tag=str(message.state_path), on_gone=lambda: self._carry_out((), ()))
+        self._deferred = DeferredStarts(self._specs, self._processes, self._remains)
         self._log_directory = message.log_directory
         self._follow_schedule()
         closed = self._look_at_gate()
@@ -481,6 +486,9 @@ class AgentSupervisor(CarriedActor):
             others = [effect for effect in due if not isinstance(effect, Spawn)]
             pending.extend(fact for effect in others if (fact := self._perform(effect)) is not None)
             due = []
+        if facts := self._deferred.resume(self._group, self._start):
+            self._apply(*facts)
+            return
         is_stopping, have_stopped = self._group.phase is Phase.STOPPING, group.all_stopped(self._group)
         if have_stopped or not is_stopping:
             self._remains.end(signal.Signals[self._spec.stop.signal])
@@ -502,8 +510,11 @@ class AgentSupervisor(CarriedActor):
     def _decide(self, events: Iterable[Event], at: _Moment) -> group.Step:
         if self._job is not None:
             return self._job.decide(self._group, events, at.now, at.draw)
+        self._deferred.follow(self._group, events, at.now)
         free = self.shared(HostStarts).free if self._plan.rules.takes_turns else None
-        return group.decide(self._group, events, at.now, self._plan.rules, at.draw, free_starts=free)
+        return group.decide(
+            self._group, events, at.now, self._specs.choose_rules(self._group), at.draw, free_starts=free
+        )
 
     def _note_starts(self) -> None:
         """Let other agents start members when those of this one serve."""
@@ -518,8 +529,7 @@ class AgentSupervisor(CarriedActor):
         self.shared(HostStarts).note(self, starts, waits=waits)
 
     def _start(self, effect: Spawn) -> MemberFact:
-        spec = self._specs.to_start(effect.member_id, self._group)
-        fact = self._processes.spawn(effect, spec, self._group.everyone if spec.ports else ())
+        fact = self._deferred.start(effect, self._group)
         if isinstance(fact, PortHeld):
             self._held[effect] = fact.port
             self.wake_at(PORTS, self.outside.clock() + CHECK_PORTS_EVERY_S)
@@ -664,6 +674,8 @@ class AgentSupervisor(CarriedActor):
             command=self._command,
             job=None if self._job is None else self._job.view,
             record=None if self._job is None else self._job.wish,
+            step_request=self._deferred.step.request,
+            step_result=self._deferred.step.result,
         )
         # Each member's reason names what the machine lacks.
         is_same = self._gate.missing == self._reported_missing and (self._job is None or reported == self._reported)
@@ -691,6 +703,8 @@ class AgentSupervisor(CarriedActor):
             last_command=self._command,
             restarts=tuple(zero + at for at in self._group.restarts),
             record=reported.record,
+            step_request=reported.step_request,
+            step_result=reported.step_result,
         )
         self.send(self.parent, news)
 

@@ -13,7 +13,7 @@ from quaestor_actors.actors.messages.supervision import CarriedAddress
 from quaestor_actors.actors.messages.view import MemberView
 from quaestor_actors.core.agent.state import Event, MemberFact, RestartMember, RestartRolling, RunDue
 from quaestor_actors.core.agent.trial import Stage
-from quaestor_actors.core.hosts.grants import JobRecord
+from quaestor_actors.core.hosts.grants import JobRecord, StepRequest, StepResult, StepTurn
 from quaestor_actors.core.member.state import (
     DrainRequested,
     Fact,
@@ -58,6 +58,8 @@ class AgentPlan:
     """These three as in `core.change.progress`."""
     awaited: str = ""
     """An agent that must have stopped before a member starts; empty: there is none."""
+    turn: StepTurn = field(default_factory=StepTurn)
+    """Of a floating one-off step."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -143,6 +145,9 @@ class AgentChanged:
     """The recent restarts of its members, in seconds since the epoch; only with an intensity."""
     record: JobRecord | None = None
     """Of a floating job: the record that the store should have."""
+    step_request: StepRequest | None = None
+    step_result: StepResult | None = None
+    """These two of a floating one-off step, as in `core.agent.floating_step`."""
 
 
 def events_of(message: CommandMembers) -> tuple[Event, ...]:

@@ -33,6 +33,7 @@ from quaestor_actors.actors.root.changes import RootChanges
 from quaestor_actors.core.agent.rules import rules_of
 from quaestor_actors.core.change.progress import Progress
 from quaestor_actors.core.hosts.floating import floating_of
+from quaestor_actors.core.hosts.grants import StepTurn
 from quaestor_actors.core.hosts.selector import on_host
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.operator.certificates import certificates_of
@@ -107,6 +108,8 @@ class ChildPlans:
         self.changes = RootChanges(start.spec, start.change, self._removed)
         self.spec = self.changes.running
         self._is_open = is_open
+        self.turns: Mapping[str, StepTurn] = {}
+        """What the coordinator has said about each floating one-off step."""
         self.given: dict[str, AgentPlan] = {}
         """The plan that each agent's supervisor got at its start."""
         self.grant = 0
@@ -195,6 +198,7 @@ class ChildPlans:
             grant=grant,
             control_plane=self._control_plane,
             host=self.spec.host,
+            turn=self.turns.get(agent.agent_type, StepTurn()),
             awaited=self.changes.awaited.get(agent.agent_type, ""),
         )
         progress = self.changes.progress
@@ -214,7 +218,8 @@ class ChildPlans:
         former = self.changes.good.get(agent.agent_type)
         if former is not None and agent.floating is not None:
             # The coordinator decides which members run here, whatever the configuration is.
-            former = replace(former, numbers=agent.numbers, tokens=agent.tokens)
+            is_unplaced = bool(agent.step_digest) and former.floating is not None and not former.step_digest
+            former = replace(former, numbers=() if is_unplaced else agent.numbers, tokens=agent.tokens)
         return replace(
             plan,
             former=former,

@@ -16,7 +16,19 @@ from quaestor_actors.actors.root.child_plans import COORDINATOR, ChildPlans, age
 from quaestor_actors.actors.root.events import RootEvents
 from quaestor_actors.adapters.records.term_file import TermFile
 from quaestor_actors.core.hosts.floating import applied_by_all, floating_of, granted_to, slots_of
-from quaestor_actors.core.hosts.grants import Grant, JobRecord, Leaving, RecordsStored, RunningChanged
+from quaestor_actors.core.hosts.grants import (
+    Grant,
+    JobRecord,
+    Leaving,
+    RecordsStored,
+    RunningChanged,
+    StepAnswer,
+    StepNeeds,
+    StepRequest,
+    StepResult,
+    StepsAnswered,
+    StepTurn,
+)
 from quaestor_actors.core.member.state import AT_REST
 from quaestor_actors.core.spec import ClusterSpec, Slot
 from quaestor_actors.core.tree.child_actors import ActorState
@@ -34,7 +46,7 @@ class FloatingAgents:
         self._plans = plans
         self._children: Children | None = None
         self._coordinator: ActorAddress | None = None
-        remembered = terms.load() if floating_of(plans.spec) else None
+        remembered = terms.load() if self._agent_types() else None
         is_valid = remembered is not None and owner.outside.boot_clock() < remembered.stops_at
         slots = remembered.granted if remembered is not None and is_valid else {}
         self._grant = Grant(number=0, slots=slots)
@@ -47,6 +59,11 @@ class FloatingAgents:
         """The records of floating jobs, as the store has them."""
         self._wanted: dict[Slot, JobRecord] = {}
         """The same, as their supervisors want them."""
+        self._answers: Mapping[Slot, StepAnswer] = {}
+        self._requests: dict[Slot, StepRequest | None] = {}
+        self._results: dict[Slot, StepResult] = {}
+        """These three of one-off steps. A result stays when its supervisor or its agent goes: the store must get it."""
+        self._update_turns()
         self._last_sent: RunningChanged | None = None
         self._is_leaving = False
         self.view: CoordinationView | None = None
@@ -69,6 +86,9 @@ class FloatingAgents:
                 before, self._stored = self._stored, message.records
                 for slot in (slot for slot, record in self._stored.items() if before.get(slot) != record):
                     self.send_record(slot.agent)
+            case StepsAnswered():
+                self._answers = message.answers
+                self._send_plans(self._update_turns())
             case CoordinationReported():
                 self._events.coordination(self.view, message.view)
                 self.view = message.view
@@ -83,7 +103,22 @@ class FloatingAgents:
         self._grant = grant
         self._plans.grant = grant.number
         self._plans.spec = self.applied(self._plans.spec)
-        for name in self._agent_types():
+        self._update_turns()
+        self._send_plans(self._agent_types())
+
+    def _update_turns(self) -> set[str]:
+        """Put the claims and answers of one-off steps into their plans; return the steps whose plans have changed."""
+        before, turns = self._plans.turns, {}
+        for slot in self._list_steps():
+            token, result = self._grant.slots.get(slot), self._results.get(slot)
+            token = None if result is not None and result.token == token else token
+            digest = "" if token is None else self._grant.digests.get(token, "")
+            turns[slot.agent] = StepTurn(token=token, digest=digest, answer=self._answers.get(slot))
+        self._plans.turns = turns
+        return {name for name, turn in turns.items() if turn != before.get(name)}
+
+    def _send_plans(self, agents: set[str]) -> None:
+        for name in agents:
             if (address := self._address(agent_name(name))) is not None:
                 plan = self._plans.agent_plan(agent_name(name))
                 self._owner.send(address, ConfigureAgent(plan=plan))
@@ -101,6 +136,11 @@ class FloatingAgents:
         self._carried_out[agent] = message.grant
         if message.record is not None:
             self._wanted[Slot(agent, 1)] = message.record
+        if message.step_request is not None or Slot(agent, 1) in self._requests:
+            self._requests[Slot(agent, 1)] = message.step_request
+        if message.step_result is not None:
+            self._results[Slot(agent, 1)] = message.step_result
+            self._update_turns()
 
     def notify_coordinator(self, members: Mapping[str, MemberView], *, again: bool = False) -> None:
         """Report to the coordinator which floating members run here, if that has changed.
@@ -115,12 +155,17 @@ class FloatingAgents:
         self._floated |= names
         # Members of an agent that is still configured, but no longer floats, need no grant.
         agents = names | (self._floated - {agent.agent_type for agent in self._plans.spec.agents})
-        up = (name for name, member in members.items() if member.state not in _AT_REST)
+        steps = self._list_steps()
+        # The member of a one-off step needs no claim while it waits.
+        idle = {name for slot in steps if (name := f"{slot.agent}/1") in members and members[name].pid is None}
+        up = (name for name, member in members.items() if member.state not in _AT_REST and name not in idle)
         # A supervisor that has stopped starts no member, so it need not confirm the grant.
         confirming = (name for name in names if self._state(agent_name(name)) is not ActorState.STOPPED)
         confirmed = applied_by_all(self._grant.number, confirming, self._carried_out)
         self._wanted = {slot: record for slot, record in self._wanted.items() if slot.agent in names}
-        report = RunningChanged(running=slots_of(up, agents), grant=confirmed, records=dict(self._wanted))
+        requests = {slot: request for slot in steps if (request := self._requests.get(slot)) is not None}
+        needs = StepNeeds(slots=steps, requests=requests, results=dict(self._results))
+        report = RunningChanged(running=slots_of(up, agents), grant=confirmed, records=dict(self._wanted), steps=needs)
         # A stopping coordinator needs the report, too: it waits until no floating member runs here.
         is_there = self._state(COORDINATOR) in {ActorState.RUNNING, ActorState.STOPPING}
         if not is_there or (report == self._last_sent and not again):
@@ -153,7 +198,10 @@ class FloatingAgents:
             self._owner.send(coordinator, ConfigureCoordinator(floating=floating_of(spec)))
 
     def _agent_types(self) -> set[str]:
-        return {each.agent for each in floating_of(self._plans.spec)}
+        return {agent.agent_type for agent in self._plans.spec.agents if agent.floating is not None}
+
+    def _list_steps(self) -> frozenset[Slot]:
+        return frozenset(Slot(agent.agent_type, 1) for agent in self._plans.spec.agents if agent.step_digest)
 
     def _state(self, name: str) -> ActorState | None:
         child = None if self._children is None else self._children.state.children.get(name)

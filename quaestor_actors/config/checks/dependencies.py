@@ -27,7 +27,7 @@ def check_dependencies(
 ) -> dict[str, Dependencies]:
     """Return the dependencies of each agent type, with the types in their proper spelling; report impossible ones.
 
-    An agent can only wait for agents of its own host, and for the etcd of any host.
+    An agent can only wait for agents of its own host, and for the etcd or a floating one-off step of any host.
 
     Agent types compare case-insensitively, because no two types of a cluster differ by case alone. The built-in
     balancer starts with the cluster itself, and does not wait.
@@ -76,13 +76,16 @@ def _check_hosts(
     agent: AgentSection, by_name: Mapping[str, AgentSection], hosts: tuple[str, ...], report: Report
 ) -> None:
     """Report dependencies on agents that may run on other hosts than this one."""
-    for written in agent.section.keys.depends_on:
+    for written, condition in agent.section.keys.depends_on.items():
         target = by_name.get(written.lower()) if written else None
         if target is None or target is agent or target.agent_type == KEY_VALUE_STORE:
             continue
         place, name = _link(agent, written).key, target.agent_type
-        if target.floating is not None:
-            report.fault(place, f"{name} floats, so it may run on another host; wait for an agent that does not float")
+        if target.floating is not None and condition is not Condition.COMPLETED:
+            remedy = "wait for an agent that does not float, or for completed if it is a one-off step"
+            report.fault(place, f"{name} floats, so it may run on another host; {remedy}")
+        elif target.floating is not None and target.floating.count != 1:
+            report.fault(place, f"{name} has {target.floating.count} floating members; a one-off step needs count: 1")
         elif target.hosts and (beyond := sorted(set(agent.hosts or hosts) - set(target.hosts))):
             where = f"{name} does not run on {listed(beyond)}, but {agent.agent_type} does"
             report.fault(place, f"{where}; let both run there, or remove this")

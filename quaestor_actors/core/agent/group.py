@@ -638,7 +638,7 @@ class _Decision:
             self._group = replace(self._group, has_completed=True)
         limit_s = self._rules.max_run_s
         late = [name for name, at in one_off.list_deadlines(change, self._members, limit_s).items() if at <= self._now]
-        self._apply(late, StopRequested(reason=f"took longer than maxRunSeconds ({limit_s:g} s)"))
+        self._apply(late, StopRequested(reason=one_off.describe_overdue(limit_s)))
         if due := one_off.find_due(change, self._members):
             self._run_again()
             self._start_anew(due)

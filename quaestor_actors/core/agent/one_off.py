@@ -37,6 +37,11 @@ def list_deadlines(change: Trial, members: Mapping[str, Member], limit_s: float)
     return {name: each.since + limit_s for name, each in members.items() if each.wanted and each.state in LIVE}
 
 
+def describe_overdue(limit_s: float) -> str:
+    """Return why a run is stopped at its time limit."""
+    return f"took longer than maxRunSeconds ({limit_s:g} s)"
+
+
 def judge(change: Trial, members: Mapping[str, Member]) -> Trial:
     """Return the trial after a check of its runs."""
     if change.former is None:

@@ -180,9 +180,9 @@ class _Planner:
         if old is None:
             return False
         count = min(old.process_count, agent.process_count)
-        has_other_ports = old.ports[:count] != agent.ports[:count] or (old.floating is None) != (agent.floating is None)
+        before, after = ((each.ports[:count], each.floating is None, not each.step_digest) for each in (old, agent))
         first, second = (launch_spec(replace(each, tokens=(), ports=()), 1) for each in (old, agent))
-        return count > 0 and (has_other_ports or first != second)
+        return count > 0 and (before != after or first != second)
 
     def _find_risk(self, agent: AgentSpec) -> Risk | None:
         name, old = agent.agent_type, self._before.get(agent.agent_type)
@@ -219,6 +219,8 @@ class _Planner:
             return self._released[member].reason
         if number > new.process_count:
             return ""
+        if old.never_run_twice:
+            return explain_no_successor(old)
         port = new.ports[number - 1] if new.ports else None
         keeps_port = port is not None and old.ports[number - 1 : number] == (port,)
         is_shared = self._members.get(member, RunningMember()).shares_port and can_tell_apart(

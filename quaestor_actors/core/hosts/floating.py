@@ -12,8 +12,8 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec, Floating, Slot
 
 
 def floating_of(spec: ClusterSpec) -> tuple[Floating, ...]:
-    """Return the floating agents of a cluster."""
-    return tuple(agent.floating for agent in spec.agents if agent.floating is not None)
+    """Return the floating agents that the coordinator places: all but one-off steps."""
+    return tuple(agent.floating for agent in spec.agents if agent.floating is not None and not agent.step_digest)
 
 
 def granted_to(spec: ClusterSpec, slots: Mapping[Slot, int]) -> ClusterSpec:
@@ -22,7 +22,7 @@ def granted_to(spec: ClusterSpec, slots: Mapping[Slot, int]) -> ClusterSpec:
 
 
 def _granted(agent: AgentSpec, slots: Mapping[Slot, int]) -> AgentSpec:
-    if agent.floating is None:
+    if agent.floating is None or agent.step_digest:
         return agent
     mine = sorted(slot for slot in slots if slot.agent == agent.agent_type and slot.number <= agent.process_count)
     return replace(agent, numbers=tuple(slot.number for slot in mine), tokens=tuple(slots[slot] for slot in mine))
@@ -32,7 +32,7 @@ def reconfigured(agent: AgentSpec) -> MembersReconfigured:
     """Return the event by which an agent's group learns of a new specification, without a trial."""
     ports = {name: agent.ports[number - 1] for name, number in agent.members.items()} if agent.ports else {}
     event = MembersReconfigured(configured=fingerprints(agent), ports=ports)
-    if agent.floating is None:
+    if agent.floating is None or agent.step_digest:
         return event
     return replace(event, added="placed on this host", gone="no longer placed on this host")
 

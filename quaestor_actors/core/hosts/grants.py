@@ -110,6 +110,17 @@ class StepAnswer:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class StepTurn:
+    """What the coordinator has said about one step, for its supervisor."""
+
+    token: int | None = None
+    """The fencing token with which it may run here; None: it must not."""
+    digest: str = ""
+    """The digest for which it was claimed; empty: it is not known."""
+    answer: StepAnswer | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class StepsAnswered:
     """The answers to all requests of this host."""
 

@@ -29,6 +29,7 @@ from quaestor_actors.core.member.state import (
     UP,
     Admitted,
     BecameIdle,
+    CompletedElsewhere,
     DeadlinePassed,
     DeregisterMember,
     DrainRequested,
@@ -53,6 +54,7 @@ from quaestor_actors.core.member.state import (
     Spawn,
     Spawned,
     SpawnFailed,
+    StartDeferred,
     StartProbe,
     StartRequested,
     Step,
@@ -112,7 +114,12 @@ def decide(member: Member, fact: Fact, now: float, rules: MemberRules, draw: flo
         case StrangerFound():
             return _stranger_found(member, fact, now, rules, draw)
         case PortHeld():
-            return _port_held(member, fact, rules), ()
+            return _port_held(member, fact, now, rules), ()
+        case StartDeferred():
+            return _defer_start(member, fact, now, rules), ()
+        case CompletedElsewhere():
+            is_awaited = _awaits_process(member, fact.incarnation)
+            return _after_end(member, fact.reason, now, rules, draw, normal=True) if is_awaited else (member, ())
         case SpawnFailed():
             return _spawn_failed(member, fact, now, rules, draw)
         case ProcessExited():
@@ -200,7 +207,7 @@ def _spawned(member: Member, fact: Spawned, now: float, rules: MemberRules, draw
         return member, ()
     running = replace(member, process=fact.process, port=fact.port)
     if member.check and member.state is MemberState.STARTING:
-        # It has waited for its port.
+        # Its start was deferred.
         reason = member.reason.removesuffix(f"; {member.check}")
         running = _enter(running, member.state, reason, now, now + rules.startup_deadline_s, check="")
     if member.state is MemberState.STOPPING:
@@ -223,13 +230,24 @@ def _stranger_found(member: Member, fact: StrangerFound, now: float, rules: Memb
     return found, (StartProbe(member_id=member.member_id, incarnation=member.incarnation),)
 
 
-def _port_held(member: Member, fact: PortHeld, rules: MemberRules) -> Member:
+def _port_held(member: Member, fact: PortHeld, now: float, rules: MemberRules) -> Member:
     """Give the member that has the port the time to stop."""
+    waits, patience_s = (
+        f"waits for port {fact.port}, which {fact.holder} has",
+        rules.drain_s + rules.shutdown_deadline_s,
+    )
+    deferred = StartDeferred(incarnation=fact.incarnation, reason=waits, patience_s=patience_s)
+    return _defer_start(member, deferred, now, rules)
+
+
+def _defer_start(member: Member, fact: StartDeferred, now: float, rules: MemberRules) -> Member:
+    """Let a member wait for its process. Its time limits count anew whenever it waits for something else."""
     if member.state is not MemberState.STARTING or not _awaits_process(member, fact.incarnation):
         return member
-    deadline = member.since + rules.drain_s + rules.shutdown_deadline_s + rules.startup_deadline_s
-    waits = f"waits for port {fact.port}, which {fact.holder} has"
-    return replace(member, deadline=deadline, check=waits, reason=f"{member.reason}; {waits}")
+    since = member.since if fact.reason == member.check else now
+    deadline = None if fact.patience_s is None else since + fact.patience_s + rules.startup_deadline_s
+    reason = member.reason.removesuffix(f"; {member.check}")
+    return _enter(member, member.state, f"{reason}; {fact.reason}", since, deadline, check=fact.reason)
 
 
 def _spawn_failed(member: Member, fact: SpawnFailed, now: float, rules: MemberRules, draw: float) -> Step:
@@ -728,6 +746,8 @@ def resume(member: Member, *, alive: bool, now: float, rules: MemberRules, draw:
     if member.state not in LIVE:
         remains = _end_remains(member) if not member.wanted and not member.completed else ()
         return member, (*(_withdraw(member) if member.port is not None else ()), *remains)
+    if member.is_deferred:
+        return member, (Spawn(member_id=member.member_id, incarnation=member.incarnation),)
     if member.process is None and not member.foreign:
         lost = SpawnFailed(incarnation=member.incarnation, reason="its supervisor ended while starting it")
         return _spawn_failed(member, lost, now, rules, draw)

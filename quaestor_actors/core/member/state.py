@@ -161,6 +161,11 @@ class Member:
         return self.configured and not self.wanted and self.afterwards is MemberState.STOPPED and not has_ended_itself
 
     @property
+    def is_deferred(self) -> bool:
+        """Whether its start waits for what `check` names."""
+        return self.state is MemberState.STARTING and self.process is None and not self.foreign and bool(self.check)
+
+    @property
     def pid(self) -> int | None:
         """The pid of its process; None also for a foreign process that does not serve yet."""
         is_strange = self.foreign and self.state is MemberState.STARTING
@@ -281,6 +286,24 @@ class PortHeld:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class StartDeferred:
+    """No process was started yet, because another one must end first, here or on another host."""
+
+    incarnation: int
+    reason: str
+    patience_s: float | None = None
+    """How much longer than usual the start may take; None: it has no deadline while it waits."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CompletedElsewhere:
+    """No process was started, because another host has done the work."""
+
+    incarnation: int
+    reason: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class SpawnFailed:
     """The process of this incarnation could not be started."""
 
@@ -355,6 +378,8 @@ Fact = (
     | Spawned
     | StrangerFound
     | PortHeld
+    | StartDeferred
+    | CompletedElsewhere
     | SpawnFailed
     | ProcessExited
     | HealthReported
