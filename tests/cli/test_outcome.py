@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
 import pytest
 from support.listings import NOW, SHOWN, host, member
 
-from quaestor_actors.actors.messages.view import ActorView, AgentView, ConfigurationView, HostView, JobView, MemberView
+from quaestor_actors.actors.messages.view import AgentView, ConfigurationView, HostView, JobView, MemberView
 from quaestor_actors.cli.goals.goals import Goal, GoalProgress, WantedState
 from quaestor_actors.cli.goals.outcome import Change, WantedConfiguration, outcome_of
 from quaestor_actors.core.operator.change import Canary
@@ -26,10 +27,11 @@ def applying(*goals: Goal, **wanted: Any) -> Change:
 
 
 def hosts(
-    *members: MemberView, agent: AgentView = AGENT, actors: tuple[ActorView, ...] = (), **change: Any
+    *members: MemberView, agent: AgentView = AGENT, more: Mapping[str, Any] | None = None, **change: Any
 ) -> dict[str, HostView]:
     """Return this host with these members, and its last configuration."""
-    tree = replace(SHOWN.tree, members=members, agents=(agent,), actors=actors, change=replace(VIEW, **change))
+    tree = replace(SHOWN.tree, members=members, agents=(agent,), actors=(), change=replace(VIEW, **change))
+    tree = replace(tree, **(more or {}))
     return {"": host("", "here", tree=tree)}
 
 
@@ -98,7 +100,7 @@ def test__good_configuration__also_needs_the_members_that_it_does_not_touch(
     outcome = outcome_of(APPLY, hosts(found))
     assert outcome.progress is progress
     assert [each.goal.member for each in outcome.states] == ([] if progress is REACHED else ["Worker/1"])
-    assert outcome_of(applying(needs_all_members=False), hosts(found)).progress is REACHED
+    assert outcome_of(applying(needs_all_members=False), hosts(found)).progress is not FAILED
 
 
 def test__member_that_was_given_up__ends_the_wait_for_those_that_need_it() -> None:
@@ -126,13 +128,20 @@ def test__member_without_a_new_process__is_right_after_the_verdict(
 @pytest.mark.parametrize(
     "found",
     [
-        hosts(member(1), step="step 3 of 3: commit"),
+        hosts(member(1), member(2), more={"to_remove": ("Worker/2",)}),
+        hosts(member(1), more={"to_add": ("Worker/2",)}),
         hosts(member(1), replace(member(1), member="Removed/1")),
-        hosts(actors=(replace(SHOWN.tree.actors[0], name="agent/Removed", state="stopping"),)),
+        hosts(more={"actors": (replace(SHOWN.tree.actors[0], name="agent/Removed", state="stopping"),)}),
     ],
 )
 def test__good_configuration__is_done_only_after_its_commit(found: dict[str, HostView]) -> None:
     assert outcome_of(APPLY, found).progress is OPEN
+
+
+def test__abort__waits_until_the_added_members_have_gone() -> None:
+    abort = applying(replace(REPLACE, incarnation=0), needs_verdict=False, needs_all_members=False)
+    assert outcome_of(abort, hosts(member(1), more={"to_remove": ("Worker/1",)}, result="aborted")).progress is OPEN
+    assert outcome_of(abort, hosts(result="aborted")).progress is REACHED
 
 
 def test__canary__the_members_that_have_it_are_those_of_the_answer() -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 from typing import Any
 
 import pytest
-from support.cluster import Cluster
+from support.cluster import QUAESTOR, Cluster
+from support.terminal import terminal
 from support.waiting import wait_until
 
 AGENTS = """
@@ -91,3 +93,40 @@ def test__abort__after_another_launcher__last_good_configuration_comes_back(with
     assert (found["result"], found["former"]) == ("aborted", 1)
     assert "1 is in force again; `quaestor apply` tries the files" in cluster.run("status").stdout
     assert cluster.run("abort", "--yes").returncode == 5
+
+
+@pytest.mark.long
+def test__canary_that_adds_and_removes__promote_and_abort_wait_for_those_members(with_canary: Cluster) -> None:
+    cluster = with_canary
+    before = {each["member"] for each in cluster.status()["members"]}
+    changed = AGENTS.format(seconds=200000).replace("processCount: 3", "processCount: 2")
+    cluster.write(changed.replace("Other", "New\n    processCount: 2"), cluster_extra="applyChanges: manual")
+    digest = json.loads(cluster.run("plan", "-c", str(cluster.directory), "-o", "json").stdout)["digest"]
+    assert cluster.run("apply", "--canary", "1", "--digest", digest).returncode == 0
+    assert {each["member"] for each in cluster.status()["members"]} == {*before, "New/1"}
+    answer = cluster.run("abort", "--yes")
+    assert (answer.returncode, "stop New/1: gone" in answer.stdout) == (0, True), answer.stderr
+    assert {each["member"] for each in cluster.status()["members"]} == before
+
+    assert cluster.run("apply", "--yes", "--canary", "1").returncode == 0
+    answer = cluster.run("promote", "--yes")
+    assert answer.returncode == 0, answer.stderr
+    assert answer.stdout.splitlines()[:3] == [
+        "configuration 4 replaces 1 for Worker/2",
+        "configuration 4 starts New/2",
+        "configuration 4 stops Other/1 and Worker/3",
+    ]
+    states = {each["member"]: each["state"] for each in cluster.status()["members"]}
+    assert states == dict.fromkeys(("Worker/1", "Worker/2", "New/1", "New/2"), "serving")
+
+
+@pytest.mark.long
+def test__another_canary_comes_during_the_question__promote_is_refused(with_canary: Cluster) -> None:
+    cluster = with_canary
+    with terminal(str(QUAESTOR), "promote", environment=cluster.environment) as asked:
+        asked.expect(lambda text: "Go on? [y/N]" in text, "a question")
+        configure(cluster, 300000)
+        assert cluster.run("apply", "--yes", "--canary", "1").returncode == 0
+        asked.type("y\n")
+        assert asked.end() == 5
+    assert (result(cluster)["number"], result(cluster)["result"]) == (3, "canary")

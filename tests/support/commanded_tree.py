@@ -129,7 +129,10 @@ class CommandedTree:
         if self._received == len(self.tree.heard):
             return None
         self._received += 1
-        return self.tree.heard[self._received - 1]
+        message = self.tree.heard[self._received - 1]
+        if isinstance(message, PlanReply) and not self._number:
+            return replace(message, plan=replace(message.plan, digest=""))
+        return message
 
     def _play_launcher(self) -> None:
         for each in self.tree.heard[self._launched :]:

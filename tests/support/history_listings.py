@@ -10,7 +10,7 @@ from support.listings import NOW
 from quaestor_actors.cli.drawing.history import entry_listing, history_listing
 from quaestor_actors.cli.drawing.listing import ShownList
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator.change import Canary
+from quaestor_actors.core.operator.change import Canary, ChangeStep, StepKind
 from quaestor_actors.core.operator.history import Entry, Past, Result
 
 _CONFIGURATION = Configuration(
@@ -39,7 +39,7 @@ def _entry(number: int, result: Result, reason: str = "", **changes: Any) -> Ent
 PAST = Past(
     entries=(
         _entry(1, Result.GOOD, by="root", how="launched", actions=(), former=None),
-        _entry(2, Result.ROLLED_BACK, _WHY),
+        _entry(2, Result.ROLLED_BACK, _WHY, steps=(ChangeStep(kind=StepKind.PROVE, agents=("Worker",)),)),
         _entry(3, Result.PAUSED, _WHY),
         _entry(4, Result.REPLACED),
         _entry(5, Result.ABORTED, "aborted by ben", how="apply", canary=Canary(count=1)),

@@ -10,8 +10,10 @@ import pytest
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest, ConfigurationWanted
+from quaestor_actors.actors.messages.launcher import ChangeJudged, ReloadWanted, Step
 from quaestor_actors.config import load_cluster
 from quaestor_actors.core.configuration import Configuration
+from quaestor_actors.core.operator.change import Verdict
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError, ConfigFault
 from quaestor_actors.system.guardian.changes import Changes
@@ -130,3 +132,15 @@ def test__included_files_come__are_written__unless_this_host_has_further_ones(la
     refusal = launcher.ask(INCLUDING, ("conf.d/b.yml", b"")).refusal
     assert refusal == f"it includes {written}, which the carried files lack; remove it there, or add it to them"
     assert list(written.parent.iterdir()) == [written]
+
+
+@pytest.mark.parametrize(("step", "result"), [(Step.PROMOTE, "on_trial"), (Step.ABORT, "aborted")])
+def test__decision__counts_only_for_the_configuration_that_it_names(launcher, step, result):
+    launcher.loads = True
+    launcher.deploys.handle(ChangeJudged(verdict=Verdict(number=launcher.ask(INCLUDING, INCLUDED).number)))
+    number = launcher.ask(INCLUDING, (INCLUDED[0], INCLUDED[1].replace(b"a:", b"b:")), canary="1").number
+    before = launcher.deploys.changes.view
+    launcher.deploys.handle(ReloadWanted(step=step, by="bob", entry=number - 1))
+    assert (launcher.deploys.changes.view, before.canary) == (before, "1")
+    launcher.deploys.handle(ReloadWanted(step=step, by="bob", entry=number))
+    assert (launcher.deploys.changes.view.result, launcher.deploys.changes.view.canary) == (result, "")

@@ -126,7 +126,7 @@ class ReloadWanted:
     by: str = ""
     """The operator."""
     entry: int = 0
-    """Of ROLL_BACK: the number in the history."""
+    """As in `ReloadRequest`."""
     canary: Canary | None = None
 
 

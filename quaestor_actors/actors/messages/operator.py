@@ -27,7 +27,7 @@ class ReloadRequest:
     by: str = ""
     """The operator's name."""
     entry: int = 0
-    """Of `Step.ROLL_BACK`: the number in the history."""
+    """The number in the history of the configuration to roll back to, to promote or to abort; 0: the one on trial."""
     canary: Canary | None = None
     """None: all members take it on."""
 

@@ -320,6 +320,10 @@ class TreeView(Crossing):
     """Where the balancer serves xDS; None: it does not."""
     api_url: str | None = None
     """Where the HTTP API is; None: there is none."""
+    to_add: tuple[str, ...] = ()
+    """Members of the last configuration that are not there yet. Floating ones may run elsewhere, and are left out."""
+    to_remove: tuple[str, ...] = ()
+    """Members that are still there, although the last configuration does not have them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

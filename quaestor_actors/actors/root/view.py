@@ -214,6 +214,8 @@ class RootView:
             pid=os.getpid(),
             restarts=self._root.identity.incarnation - 1,
         )
+        wanted = {name: agent for agent in self._plans.changes.wanted.agents for name in agent.members}
+        expected = (name for name, agent in wanted.items() if agent.floating is None and not agent.is_builtin_balancer)
         return TreeView(
             cluster=self._root.identity.cluster,
             actors=(root, *self._actor_views()),
@@ -233,6 +235,8 @@ class RootView:
             change=self.configuration,
             xds_address=self._xds_address(),
             api_url=None if self._plans.spec.api is None else self._plans.spec.api.url,
+            to_add=tuple(name for name in expected if name not in self.members),
+            to_remove=tuple(name for name in self.members if name not in wanted),
         )
 
     def _xds_address(self) -> str | None:

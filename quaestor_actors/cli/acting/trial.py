@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from quaestor_actors.actors.messages.launcher import Step
@@ -40,6 +40,9 @@ class Decision:
     """The members that get another configuration."""
     goals: tuple[Goal, ...]
     """One for each of them that gets another process. A member that was stopped by hand stays stopped."""
+    added: tuple[str, ...] = ()
+    removed: tuple[str, ...] = ()
+    """Members that have waited for the decision to start, or to stop. They have goals, too."""
 
 
 def to_promote(directory: Path) -> Decision:
@@ -53,7 +56,15 @@ def to_promote(directory: Path) -> Decision:
     if change is None or not change.canary:
         start = quaestor("apply", "--canary", "1")
         raise ConflictError(f"no canary runs in the cluster {directory.name!r}; `{start}` starts one")
-    return _decision(Step.PROMOTE, before, change, [each for each in _affected(before) if not each.is_changed])
+    others = [each for each in _affected(before) if not each.is_changed and each.member not in before.to_remove]
+    removed = tuple(each.member for each in members_in_order(before) if each.member in before.to_remove)
+    decision = _decision(Step.PROMOTE, before, change, others)
+    goals = (
+        *decision.goals,
+        *goals_for(before, before.to_add, WantedState.REPLACED),
+        *goals_for(before, removed, WantedState.GONE),
+    )
+    return replace(decision, goals=goals, added=before.to_add, removed=removed)
 
 
 def to_abort(directory: Path) -> Decision:

@@ -34,6 +34,9 @@ def promote(name: str | None, *, yes: bool, no_wait: bool, timeout_s: float | No
     change = decision.change
     whom = named(decision.concerned) if decision.concerned else "no further member"
     click.echo(f"configuration {change.number} replaces {change.former} for {whom}")
+    for verb, members in (("starts", decision.added), ("stops", decision.removed)):
+        if members:
+            click.echo(f"configuration {change.number} {verb} {named(members)}")
     begun = decide(directory, decision, by=user_name(), confirm=None if yes else confirm)
     if not no_wait:
         follow_change(begun, directory.name, timeout_s)

@@ -41,8 +41,6 @@ def change_lines(
     if change is not None and change.result == "paused":
         back = f"{there}`{quaestor('abort')}` brings back {change.former}"
         return [f"{change.differs}; correct the files, or {back}", *refusal_lines(refused)]
-    if change is not None and change.step and not change.differs:
-        return [f"configuration {change.number}: {change.step}", *refusal_lines(refused)]
     if refused or change is None or not change.differs:
         return refusal_lines(refused)
     return [f"{change.differs}; {there}`{quaestor('apply')}` tries the files as they are"]

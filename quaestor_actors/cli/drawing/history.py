@@ -11,6 +11,7 @@ from quaestor_actors.cli.drawing.explain import labelled
 from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION, Colour, Column, Piece, ShownList, Tier
 from quaestor_actors.cli.drawing.text import NOTHING, age, moment, printable, words
 from quaestor_actors.cli.drawing.wrapping import wrapped
+from quaestor_actors.core.operator.change import describe_steps
 from quaestor_actors.core.operator.history import Entry, Past, Result
 
 _COLOURS: Final = {
@@ -106,6 +107,8 @@ def entry_listing(
     ]
     if entry.actions:
         lines += _section("changes", (f"  {action}" for action in entry.actions), width)
+    if steps := describe_steps(entry.steps or ()):
+        lines += _section("steps", (f"  {number}. {step}" for number, step in enumerate(steps, 1)), width)
     if entry.former is not None:
         title = f"difference to {entry.former}" if difference else f"no line differs from {entry.former}"
         lines += _section(title, difference, width)
@@ -172,6 +175,7 @@ def _document(cluster: str, rows: Sequence[HistoryRow]) -> dict[str, Any]:
                 "former": each.entry.former,
                 "canary": None if each.entry.canary is None else str(each.entry.canary),
                 "actions": list(each.entry.actions),
+                "steps": list(describe_steps(each.entry.steps or ())),
                 "files": list(each.entry.configuration.files),
                 "links": dict(each.entry.configuration.links),
             }

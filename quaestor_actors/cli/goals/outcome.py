@@ -101,6 +101,9 @@ def _judge_configuration(change: Change, wanted: WantedConfiguration, host: Host
     is_canary = wanted.canary is not None and view is not None and bool(view.canary)
     is_decided = not is_open and not is_canary
     goals = _list_goals(change, wanted, tree, is_canary=is_canary)
+    if is_decided and (removed := set(tree.to_remove)):
+        # An abort removes the members that the trial has added.
+        goals = tuple(replace(goal, outcome=WantedState.GONE) if goal.member in removed else goal for goal in goals)
     # Without a history there is no verdict, so only a new process shows that a member has changed.
     states = check([host], [replace(goal, is_settled=is_decided and view is not None) for goal in goals])
     outcome = Outcome(change=change, progress=GoalProgress.OPEN, states=states, configuration=view)
@@ -169,26 +172,27 @@ def _check_others(
     wanted: WantedConfiguration, host: HostView, tree: TreeView, goals: Sequence[Goal]
 ) -> list[GoalState]:
     """Return the members without a goal that do not run as configured."""
-    named = {goal.member for goal in goals}
-    outdated = {name for agent in tree.agents for name in agent.to_replace}
-    others = [
-        Goal(
-            member=each.member,
-            outcome=WantedState.REPLACED,
-            host=host.name,
-            incarnation=each.incarnation,
-            is_settled=True,
-        )
+    touched = {name for agent in tree.agents for name in agent.to_replace}
+    kept = (
+        each.member
         for each in tree.members
-        if each.member not in named and (wanted.needs_all_members or each.member in outdated)
+        if wanted.needs_all_members or each.member in touched or (each.state == "starting" and not each.failures)
+    )
+    outcomes = dict.fromkeys((*kept, *tree.to_add), WantedState.REPLACED) | dict.fromkeys(
+        tree.to_remove, WantedState.GONE
+    )
+    named, incarnations = {goal.member for goal in goals}, {each.member: each.incarnation for each in tree.members}
+    others = [
+        Goal(member=name, outcome=outcome, host=host.name, incarnation=incarnations.get(name, 0), is_settled=True)
+        for name, outcome in outcomes.items()
+        if name not in named
     ]
     return [each for each in check([host], others) if each.progress is not GoalProgress.REACHED]
 
 
 def _is_committing(tree: TreeView) -> bool:
-    """Return whether the host still removes or replaces something, such as the supervisor of a removed agent."""
-    has_step = tree.change is not None and tree.change.result != Result.TRIAL and bool(tree.change.step)
-    return has_step or any(each.state in {"starting", "stopping"} for each in tree.actors)
+    """Return whether the host still removes or replaces an actor, such as the balancer or a supervisor."""
+    return any(each.state in {"starting", "stopping"} for each in tree.actors)
 
 
 def _has_silent_agent(wanted: WantedConfiguration, tree: TreeView) -> bool:

@@ -62,7 +62,6 @@ function inForce(change) {
     { key: "in force", class: "change" },
     h("p", { class: "title" }, `Configuration ${isTakenBack ? change.former : change.number} is in force`),
     h("p", { class: "muted reason" }, change.differs || (isTakenBack ? `${change.number}: ${change.reason}` : origin)),
-    change.step !== "" && h("p", {}, change.step),
     h(
       "p",
       { class: "buttons" },
@@ -286,6 +285,14 @@ async function review(refusal = "") {
   else if (answer) send("Apply", "apply", { ...where, digest: plan.digest }, review);
 }
 
+/**
+ * @param {string} step
+ * @param {number} place
+ */
+function numbered(step, place) {
+  return `${place + 1}. ${step}`;
+}
+
 async function showHistory() {
   const history = await read("History", "history");
   if (!history) return;
@@ -310,6 +317,7 @@ async function showHistory() {
           ),
           h("p", { class: "muted" }, `${clockTime(each.at)}, ${each.how} by ${each.by}`),
           h("p", { class: "reason" }, each.reason || each.actions.join("; ")),
+          each.steps.length > 0 && h("p", { class: "muted" }, `Steps: ${each.steps.map(numbered).join("; ")}`),
         ),
       ),
     );

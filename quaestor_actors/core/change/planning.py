@@ -22,7 +22,7 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 TWO_PROCESSES: Final = "two processes run for a moment"
 NOT_UNDONE: Final = "a rollback does not undo what it has done"
 _NOT_RUN: Final = f"it does not run; {NOT_UNDONE}"
-_DIGITS: Final = 12
+_DIGITS: Final = 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,8 +135,9 @@ def _with_undone(
 def _add_digest(found: Plan, old: ClusterSpec, new: ClusterSpec) -> Plan:
     # The fingerprints stand for secrets and releases, which neither the files nor the actions show.
     programs = [launch_spec(replace(agent, tokens=()), 1).fingerprint for agent in new.agents]
-    text = repr((old.digest, new.digest, programs, [str(action) for action in found.actions]))
-    return replace(found, digest=hashlib.sha256(text.encode(errors="surrogateescape")).hexdigest()[:_DIGITS])
+    # `core.operator.confirmation` explains the two parts.
+    parts = (new.digest, programs), (old.digest, [str(action) for action in found.actions])
+    return replace(found, digest="-".join(hashlib.sha256(ascii(each).encode()).hexdigest()[:_DIGITS] for each in parts))
 
 
 def _agent_of(subject: str) -> str:

@@ -34,6 +34,8 @@ from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.member.state import UP
 from quaestor_actors.core.operator import plan, scaling
 from quaestor_actors.core.operator.change import canary_of, edit_former
+from quaestor_actors.core.operator.confirmation import find_difference
+from quaestor_actors.core.operator.history import SAVED
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.serving import ports as machine_ports
@@ -44,7 +46,6 @@ from quaestor_actors.system.guardian.configuration_source import Source, SourceW
 if TYPE_CHECKING:
     from quaestor_actors.actors.outside import Ports
 
-SAVED = "the files were saved"
 OUTDATED = "the plan is no longer the one that was confirmed, because the files or the cluster have changed since"
 
 
@@ -94,8 +95,6 @@ class Deploys:
         self._done: set[str] = set()
         self._sent = 0
         """How many `Reload`s the present root has been sent."""
-        self._last_digest = ""
-        """That of the plan that has brought `spec`."""
         self._is_stopping = False
 
     @property
@@ -182,6 +181,9 @@ class Deploys:
                     how = f"rollback to {message.entry}"
                     wish = Wish(by=message.by, how=how, canary=message.canary, is_rollback=True)
                     self.read(f"asked to go back to configuration {message.entry}", wish, former)
+            case Step.PROMOTE | Step.ABORT if message.entry not in {0, self._number}:
+                meant = f"it is for configuration {message.entry}, and the last one is {self._number}"
+                self._out.say(f"{message.step.value} by {message.by} is refused: {meant}")
             case Step.PROMOTE:
                 self._out.say(f"all members get the configuration of the canaries, as {message.by} has decided")
                 self._conclude(lambda: self.changes.promote(message.by))
@@ -226,7 +228,7 @@ class Deploys:
                 self._answer(asked.wanted, refusal=planned.plan.refusal)
             elif request.only_plans:
                 self._answer(asked.wanted, found=planned.plan)
-            elif request.digest and not self._is_confirmed(request.digest, planned, asked.spec):
+            elif request.digest and find_difference(planned.plan, request.digest):
                 self._answer(asked.wanted, refusal=OUTDATED, found=planned.plan)
             elif refusal := asked.write_files():
                 self._answer(asked.wanted, refusal=refusal)
@@ -236,18 +238,12 @@ class Deploys:
                 self._use_read(asked.spec, asked.wish, planned)
                 self._answer(asked.wanted)
 
-    def _is_confirmed(self, digest: str, planned: Planned, spec: ClusterSpec) -> bool:
-        """Return whether a digest is that of a plan, or the file watch has begun that very plan meanwhile."""
-        has_begun = digest == self._last_digest and plan.in_former_order(self.spec, spec) == scaling.unscale(self.spec)
-        return digest == planned.plan.digest or has_begun
-
     def _answer(self, wanted: ConfigurationWanted, *, refusal: str = "", found: plan.Plan | None = None) -> None:
-        view = self.changes.view
         reply = ConfigurationReply(
             request_id=wanted.request.request_id,
             refusal=refusal,
             plan=found,
-            number=0 if view is None or refusal or found is not None else view.number,
+            number=0 if refusal or found is not None else self._number,
             is_outdated=refusal == OUTDATED,
         )
         self._out.send(ConfigurationAnswered(reply=reply, reply_to=wanted.reply_to))
@@ -257,6 +253,11 @@ class Deploys:
         self._out.unchanged()
 
     # The change
+
+    @property
+    def _number(self) -> int:
+        """That of the last configuration; 0: the cluster has no files."""
+        return 0 if (view := self.changes.view) is None else view.number
 
     @property
     def _serves(self) -> bool:
@@ -285,9 +286,7 @@ class Deploys:
             self._show_configuration()
             self._out.unchanged()
         else:
-            if self.changes.take(spec, self.spec, wish, planned, serves=self._serves):
-                self._last_digest = planned.plan.digest
-            elif not is_saved_again:
+            if not self.changes.take(spec, self.spec, wish, planned, serves=self._serves) and not is_saved_again:
                 self.changes.change = edit_former(self.changes.change, scaling.unscale)
             self._use(spec)
             self._send(planned.plan)

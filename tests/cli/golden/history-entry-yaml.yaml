@@ -14,6 +14,9 @@ entries:
   actions:
   - 'replace  Worker/1: arguments changed'
   - 'replace  Worker/2: arguments changed'
+  steps:
+  - prove Worker
+  - commit
   files:
   - /srv/shop/current/quaestor.cluster.config.yml
   links:

@@ -12,6 +12,7 @@ entries:
   former: null
   canary: null
   actions: []
+  steps: []
   files:
   - /srv/shop/current/quaestor.cluster.config.yml
   links:
@@ -29,6 +30,9 @@ entries:
   actions:
   - 'replace  Worker/1: arguments changed'
   - 'replace  Worker/2: arguments changed'
+  steps:
+  - prove Worker
+  - commit
   files:
   - /srv/shop/current/quaestor.cluster.config.yml
   links:
@@ -47,6 +51,7 @@ entries:
   - 'replace  Worker/1: arguments changed'
   - 'replace  Worker/2: arguments changed'
   - 'replace  Worker/3: arguments changed'
+  steps: []
   files:
   - /srv/shop/current/quaestor.cluster.config.yml
   links:
@@ -65,6 +70,7 @@ entries:
   - 'replace  Worker/1: arguments changed'
   - 'replace  Worker/2: arguments changed'
   - 'replace  Worker/3: arguments changed'
+  steps: []
   files:
   - /srv/shop/current/quaestor.cluster.config.yml
   links:
@@ -83,6 +89,7 @@ entries:
   - 'replace  Worker/1: arguments changed'
   - 'replace  Worker/2: arguments changed'
   - 'replace  Worker/3: arguments changed'
+  steps: []
   files:
   - /srv/shop/current/quaestor.cluster.config.yml
   links:
@@ -101,6 +108,7 @@ entries:
   - 'replace  Worker/1: arguments changed'
   - 'replace  Worker/2: arguments changed'
   - 'replace  Worker/3: arguments changed'
+  steps: []
   files:
   - /srv/shop/current/quaestor.cluster.config.yml
   links:
