@@ -118,7 +118,7 @@ hosts: $(TEST_READY)  ## Let three hosts lose each other in every way, ten times
 machines: $(TEST_READY)  ## Measure groups on three machines, also when one is lost, as root (about 10 minutes)
 	PYTHONPATH=tests $(BIN)/python benchmarks/machines.py
 
-changes: $(TEST_READY)  ## Measure what good and bad changes of the configuration cost clients (about 3 minutes)
+changes: $(TEST_READY)  ## Measure what good and bad changes of the configuration cost clients (about 10 minutes)
 	PYTHONPATH=tests $(BIN)/python benchmarks/changes.py
 
 outages: $(TEST_READY)  ## Let etcd go away in every way, ten times each (about 25 minutes)
