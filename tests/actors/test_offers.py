@@ -10,10 +10,14 @@ from typing import Any
 
 import pytest
 from support.simple_tree import SimpleTree, agent, cluster, simple_tree
+from thespian.actors import ActorAddress
 
+from quaestor_actors.actors.agent.registrations import AgentRegistrations
+from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.launcher import ChangeJudged, Reload
 from quaestor_actors.core.agent.offers import LEAST_LIMIT_S
+from quaestor_actors.core.agent.rules import registrations_of
 from quaestor_actors.core.change.planning import RunningMember, plan_change
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.operator.change import Change
@@ -193,3 +197,24 @@ def test__at_rest__nobody_is_asked(begin: Start) -> None:
     assert verdicts(tree) == [""]
     tree.world.withholds = lambda *_: pytest.fail("a balancer was asked")
     tree.pass_time(10.0)
+
+
+def test__drained_agent__may_change_to_a_version_that_is_withheld(begin: Start) -> None:
+    tree = begin(FREE)
+    tree.command(Command.DRAIN, "Web")
+    withhold_new(tree)
+    try_out(tree, replace(FREE, arguments="v2"))
+    assert verdicts(tree) == [""]
+
+
+def test__successor_on_a_shared_port__is_no_new_location_for_the_balancers() -> None:
+    sent: list[Any] = []
+    owner, registry = TreeActor(), ActorAddress(None)
+    owner.send = lambda _, message: sent.append(message.registrations)
+    old, new = ({"Web/1": registrations_of(FREE, 5001, incarnation)} for incarnation in (1, 2))
+    registrations = AgentRegistrations(owner, "Web")
+    registrations.introduce(registry, 1, old)
+    registrations.switch("Web/1")
+    registrations.update(new)
+    registrations.introduce(registry, 2, new)
+    assert sent == [old["Web/1"]] * 2

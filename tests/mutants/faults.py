@@ -21,6 +21,7 @@ from mutants.faults_of_launches import FAULTS_OF_LAUNCHES
 from mutants.faults_of_logs import FAULTS_OF_LOGS
 from mutants.faults_of_members import FAULTS_OF_MEMBERS
 from mutants.faults_of_messages import FAULTS_OF_MESSAGES
+from mutants.faults_of_offers import FAULTS_OF_OFFERS
 from mutants.faults_of_orca import FAULTS_OF_ORCA
 from mutants.faults_of_peers import FAULTS_OF_PEERS
 from mutants.faults_of_states import FAULTS_OF_STATES
@@ -51,6 +52,7 @@ FAULTS = (
     *FAULTS_OF_FORMER_CONFIGURATIONS,
     *FAULTS_OF_CANARIES,
     *FAULTS_OF_LAUNCHES,
+    *FAULTS_OF_OFFERS,
     *FAULTS_OF_ACTORS,
     *FAULTS_OF_HOSTS,
     *FAULTS_OF_PEERS,

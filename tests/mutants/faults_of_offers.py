@@ -1,0 +1,59 @@
+"""Faults in the wait for balancers before an old process stops."""
+
+from __future__ import annotations
+
+from mutants.planting import Fault
+
+_TREE = ("tests/actors/test_offers.py",)
+
+FAULTS_OF_OFFERS = (
+    Fault(
+        name="offers: a successor takes over without an answer",
+        file="core/agent/group.py",
+        old="case Fate.TAKES_OVER if self._awaits_offer(name):",
+        new="case Fate.TAKES_OVER if False:",
+        tests=_TREE,
+    ),
+    Fault(
+        name="offers: the next member stops without an answer",
+        file="core/agent/rolling.py",
+        old="slots -= len(unfinished)",
+        new="slots -= 0",
+        tests=_TREE,
+    ),
+    Fault(
+        name="offers: the members of a removed agent do not count",
+        file="actors/root/offer_inquiries.py",
+        old="each.replaced + leaving[each.service]",
+        new="each.replaced",
+        tests=_TREE,
+    ),
+    Fault(
+        name="offers: only the first frontend is asked",
+        file="actors/root/offer_inquiries.py",
+        old="self._plans.spec, self._plans.balancers",
+        new="self._plans.spec, self._plans.balancers[:1]",
+        tests=_TREE,
+    ),
+    Fault(
+        name="offers: the next supervisor forgets what is unconfirmed",
+        file="adapters/records/state_file.py",
+        old="sorted(group.offers.unconfirmed)",
+        new="[]",
+        tests=_TREE,
+    ),
+    Fault(
+        name="offers: a shared port is registered anew",
+        file="actors/agent/registrations.py",
+        old="known.get(each.location, each.incarnation)",
+        new="each.incarnation",
+        tests=_TREE,
+    ),
+    Fault(
+        name="offers: a port that is handed over is withheld",
+        file="adapters/balancing/balancer.py",
+        old="SUCCESSOR_TRIES = 3",
+        new="SUCCESSOR_TRIES = 0",
+        tests=("tests/adapters/test_objections.py",),
+    ),
+)
