@@ -13,7 +13,7 @@ from quaestor_actors.core.agent import floating_step
 from quaestor_actors.core.agent.floating_step import FloatingStep
 from quaestor_actors.core.agent.launch import fingerprints, launch_spec
 from quaestor_actors.core.agent.state import Event, Group, MemberFact
-from quaestor_actors.core.member.state import Fact, Spawn, SpawnFailed, StartDeferred, own_name
+from quaestor_actors.core.member.state import EndRemains, Fact, Spawn, SpawnFailed, StartDeferred, own_name
 from quaestor_actors.core.spec import AgentSpec
 
 
@@ -35,7 +35,7 @@ class DeferredStarts:
     def start(self, effect: Spawn, group: Group) -> Fact:
         """Start a member's process, unless it has to wait or is not needed."""
         spec = self._specs.to_start(effect.member_id, group)
-        fact: Fact | None = self._end_remains(effect, spec)
+        fact: Fact | None = self._await_remains(effect, spec)
         if fact is None and self._specs.plan.spec.step_digest:
             fact = self._take_turn(effect, spec)
             spec = spec if self.step.token is None else replace(spec, numbers=(1,), tokens=(self.step.token,))
@@ -43,13 +43,25 @@ class DeferredStarts:
             self._waiting[effect] = fact
         return fact or self._processes.spawn(effect, spec, group.everyone if spec.ports else ())
 
-    def _end_remains(self, effect: Spawn, spec: AgentSpec) -> StartDeferred | None:
+    def end_remains(self, effect: EndRemains) -> None:
+        """End what a stopped member has left. With `neverRunTwice` that is worth a search of its own, at once."""
+        spec = self._specs.plan.spec
+        if spec.never_run_twice and effect.incarnation is None:
+            self._signal_remains(effect.member_id, signal.SIGKILL if effect.force else signal.Signals[spec.stop.signal])
+        else:
+            self._remains.add(effect)
+
+    def _signal_remains(self, member_id: str, number: signal.Signals) -> None:
+        for process in self._processes.find_remains(member_id):
+            if process.pid not in self._remains.ending:
+                self._remains.end_process(member_id, process, number)
+
+    def _await_remains(self, effect: Spawn, spec: AgentSpec) -> StartDeferred | None:
         """End what the member's previous processes have left, if it must never run twice."""
         if not spec.never_run_twice or effect.member_id != own_name(effect.member_id):
             return None
         if not self._remains.ending:
-            for process in self._processes.find_remains(effect.member_id):
-                self._remains.end_process(effect.member_id, process, signal.Signals[spec.stop.signal])
+            self._signal_remains(effect.member_id, signal.Signals[spec.stop.signal])
         if not self._remains.ending:
             return None
         waits = f"waits for the end of pid {self._remains.ending[0]}, which its previous process has left"

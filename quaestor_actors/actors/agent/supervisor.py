@@ -565,7 +565,7 @@ class AgentSupervisor(CarriedActor):
                 self.flush()
                 self._processes.signal(effect.member_id, effect.process, signal.SIGKILL)
             case EndRemains():
-                self._remains.add(effect)
+                self._deferred.end_remains(effect)
             case SwitchProcesses():
                 self._switch(effect.member_id)
             case StartProbe():
@@ -668,8 +668,12 @@ class AgentSupervisor(CarriedActor):
         members, beside_them = self._group.members, self._group.beside
         is_complete, known = self._reported_members is None, self._reported_members or {}
         second = self._reported_beside
+        report = self._gate.report_of(self._group, is_one_off=self._plan.rules.is_one_off)
         reported = _Reported(
-            report=self._gate.report_of(self._group, is_one_off=self._plan.rules.is_one_off),
+            # An agent that takes over its data waits for these processes, too.
+            report=replace(report, has_processes=True)
+            if self._spec.never_run_twice and self._remains.ending
+            else report,
             grant=self._grant,
             command=self._command,
             job=None if self._job is None else self._job.view,
