@@ -37,6 +37,13 @@ def test__step_with_two_members__is_an_error(tmp_path: Path) -> None:
     ]
 
 
+def test__etcd_that_waits_for_the_step__is_an_error(tmp_path: Path) -> None:
+    etcd = "- {agentType: KeyValueStore, processCount: 0, hosts: [a1], dependsOn: [Web]}\n"
+    assert complaints(tmp_path, etcd + agent("Migrate", STEP) + WEB.replace("a2", "a1"), host="a1") == [
+        "agents[0].dependsOn[0]: etcd would wait for Migrate, which floats and so needs etcd; remove this"
+    ]
+
+
 def test__digest__is_the_one_in_etcd_for_every_host_directory_and_time_limit(tmp_path: Path) -> None:
     digests = {find_digest(tmp_path / "one"), find_digest(tmp_path / "two", "maxRunSeconds: 5", host="a2")}
     assert digests == {"be3cb7cea58b95ccc3ba7d607171b348"}

@@ -44,7 +44,20 @@ def check_dependencies(
     for circle in _circles({name: [target for target, _ in targets] for name, targets in found.items()}):
         link = _link(owners[circle[0]], circle[1])
         report.fault(link.key, f"{_arrows(circle)} is a circle; remove one of these dependencies")
+    if KEY_VALUE_STORE in owners:
+        _check_store(owners, found, report)
     return found
+
+
+def _check_store(owners: Mapping[str, AgentSection], found: Mapping[str, Dependencies], report: Report) -> None:
+    """Report an etcd that waits for a floating one-off step, also through other agents: that step needs etcd."""
+    for first, _ in found[KEY_VALUE_STORE]:
+        awaited = [first]
+        for name in awaited:
+            awaited += [other for other, _ in found.get(name, ()) if other not in awaited]
+        if step := next((name for name in awaited if name in owners and owners[name].floating is not None), None):
+            message = f"etcd would wait for {step}, which floats and so needs etcd; remove this"
+            report.fault(_link(owners[KEY_VALUE_STORE], first).key, message)
 
 
 def _link(agent: AgentSection, target: str) -> KeyEntry:
