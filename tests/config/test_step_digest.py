@@ -39,7 +39,7 @@ def test__step_with_two_members__is_an_error(tmp_path: Path) -> None:
 
 def test__etcd_that_waits_for_the_step__is_an_error(tmp_path: Path) -> None:
     etcd = "- {agentType: KeyValueStore, processCount: 0, hosts: [a1], dependsOn: [Web]}\n"
-    assert complaints(tmp_path, etcd + agent("Migrate", STEP) + WEB.replace("a2", "a1"), host="a1") == [
+    assert complaints(tmp_path, etcd + agent("Migrate", STEP) + WEB.replace("hosts: [a2], ", ""), host="a1") == [
         "agents[0].dependsOn[0]: etcd would wait for Migrate, which floats and so needs etcd; remove this"
     ]
 
