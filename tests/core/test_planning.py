@@ -173,3 +173,9 @@ def test__until_the_commit__actors_and_the_balancer_stay__unless_new_members_may
     assert interim.merge(new, change) == replace(old, agents=(server("Web"),))
     with_xds = BalancerSpec(xds=XdsSpec(port=2))
     assert interim.merge(replace(new, balancer=with_xds), change).balancer == with_xds
+
+
+def test__port_that_a_member_has_from_an_unfinished_change__means_a_gap():
+    old, new = cluster(server("Web", ports=(8000,))), release(cluster(server("Web", ports=(9000,))))
+    (action,) = plan_of(old, new, {"Web/1": RunningMember(port=9000)}).actions
+    assert action.has_gap

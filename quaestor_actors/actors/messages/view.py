@@ -396,7 +396,7 @@ def _of_second(member: Member, second: Member) -> str:
     where = f" ({where})" if second.pid is not None else ""
     if second.incarnation == member.incarnation and second.fingerprint:
         return "a changed health check is tried on it"
-    if second.incarnation < member.incarnation:
+    if second.incarnation < member.incarnation and not second.wanted:
         return f"its previous process{where} is {second.state.value}"
     return f"its successor{where} is {second.state.value}"
 

@@ -443,6 +443,9 @@ class RootSupervisor(ProcessActor):
         before, after = self._changes.wanted, scaling.scaled(self._changes.wanted, agent, count)
         if isinstance(after, scaling.Unscalable):
             return ScaleReply(request_id=request.request_id, plan=plan.Plan(), refused=after)
+        if (good := self._changes.good.get(agent)) is not None and (reason := scaling.explain_refusal(good, count)):
+            refused = scaling.Unscalable(reason=f"until the change is in force, {reason}")
+            return ScaleReply(request_id=request.request_id, plan=plan.Plan(), refused=refused)
         # During a change both configurations have the number, so added members start with the last good one.
         change = edit_former(self._changes.change, lambda former: scaling.scale_if_possible(former, agent, count))
         old, new = (None if each is None else each.former for each in (self._changes.change, change))

@@ -38,6 +38,7 @@ def describe_members(
             is_stopped=is_stopped,
             has_completed=each.completed,
             is_changed=each.is_changed,
+            port=None if each.pid is None else each.port,
             shares_port=name in agents and _can_share(each, agents[name], ports),
         )
     return found

@@ -389,8 +389,9 @@ class _Decision:
             self._rest_job()
             self._admit_pending()
         gone = [n for n, m in self._members.items() if n not in self._group.configured and m.state in AT_REST]
-        retired = {name: self._members.pop(name).incarnation for name in gone}
-        self._note_retired(retired)
+        self._note_retired({name: self._used(name) for name in gone})
+        for name in gone:
+            del self._members[name]
         self._note_asked()
         self._note_settling()
 

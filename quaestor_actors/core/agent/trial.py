@@ -90,7 +90,7 @@ class Trial:
         """Return whether a member is new, or has another specification than the last good one."""
         if self.former is None or name not in self.goal:
             return False
-        return name in self.released or self.goal[name] != self.former.get(name)
+        return self.goal[name] != self.former.get(name)
 
     def is_had_by(self, member: Member) -> bool:
         """Return whether a member runs with the new specification, and that is a change for it."""
@@ -215,10 +215,12 @@ def judge(
     unconfirmed: AbstractSet[str] = frozenset(),
 ) -> Trial:
     """Return the trial after a check of its processes. Those that are `unconfirmed` by the balancers prove nothing."""
-    if trial.stopped or (trial.is_proven and trial.former is None):
+    if trial.is_proven and trial.former is None:
         return trial
     for name, failure in _find_failures(trial, members):
-        return fail(trial, name, failure)
+        trial = fail(trial, name, failure)
+    if trial.stopped:
+        return trial
     if not trial.is_proven:
         own, second = ({n: m for n, m in each.items() if m.member_id not in unconfirmed} for each in (members, beside))
         if any(at <= now for at in _settle_times(trial, own, second, settle_s)):
@@ -257,9 +259,11 @@ def _settle_times(
 def _find_failures(trial: Trial, members: Mapping[str, Member]) -> Iterator[tuple[str, str]]:
     """Yield the members that have failed with the new specification.
 
-    Canaries may fail once they are complete: an operator compares them with the others.
+    Canaries may fail once they are complete: an operator compares them with the others. After the change has stopped,
+    only members that have not proven it go back.
     """
-    is_watched = trial.most is None or trial.stage is not Stage.REPLACE or count_missing(trial, members) > 0
+    goes_on = trial.most is None or trial.stage is not Stage.REPLACE or count_missing(trial, members) > 0
+    is_watched = goes_on and not trial.stopped
     for name, since in trial.taken.items():
         member = members.get(name)
         if member is None or not trial.is_had_by(member) or not (is_watched or name in trial.attempts):
@@ -270,8 +274,9 @@ def _find_failures(trial: Trial, members: Mapping[str, Member]) -> Iterator[tupl
 
 def fail(trial: Trial, name: str, reason: str) -> Trial:
     """Return the trial as stopped, because the new process of a member has failed. The member goes back."""
-    others = MappingProxyType({other: at for other, at in trial.taken.items() if other != name})
-    return replace(trial, taken=others, attempts=MappingProxyType({}), stopped=f"{name}: {reason}")
+    taken, attempts = ({n: at for n, at in each.items() if n != name} for each in (trial.taken, trial.attempts))
+    stopped = trial.stopped or f"{name}: {reason}"
+    return replace(trial, taken=MappingProxyType(taken), attempts=MappingProxyType(attempts), stopped=stopped)
 
 
 def find_settle_time(

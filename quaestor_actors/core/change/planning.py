@@ -34,6 +34,8 @@ class RunningMember:
     has_completed: bool = False
     is_changed: bool = False
     """It runs with the configuration that is on trial."""
+    port: int | None = None
+    """That of its process, which may be from an unfinished change."""
     shares_port: bool = False
     """It listens on its fixed port, and a second process can do so, too."""
 
@@ -223,10 +225,9 @@ class _Planner:
         if old.never_run_twice:
             return explain_no_successor(old)
         port = new.ports[number - 1] if new.ports else None
-        keeps_port = port is not None and old.ports[number - 1 : number] == (port,)
-        is_shared = self._members.get(member, RunningMember()).shares_port and can_tell_apart(
-            new.probe, new.environment
-        )
+        running = self._members.get(member, RunningMember())
+        keeps_port = port is not None and port in {*old.ports[number - 1 : number], running.port}
+        is_shared = running.shares_port and can_tell_apart(new.probe, new.environment)
         return explain_no_successor(new) or (f"port {port} cannot be shared" if keeps_port and not is_shared else "")
 
     # The actions
@@ -292,4 +293,8 @@ class _Planner:
             return replace(action, effect=TWO_PROCESSES)
         is_only = agent.process_count <= agent.recycling.max_unavailable
         effect = f"stops first, because {why}{'; no member serves meanwhile' if is_only else ''}"
+        conflict = self._released.get(action.subject)
+        if conflict is not None and self._step_of[conflict.agent] > action.step:
+            # Its own agent is tried before the one that needs its place.
+            effect = f"{TWO_PROCESSES}; then it {effect}"
         return replace(action, effect=effect, has_gap=True)

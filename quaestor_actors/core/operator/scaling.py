@@ -27,7 +27,7 @@ def scaled(spec: ClusterSpec, agent_type: str, count: int) -> ClusterSpec | Unsc
     found = next((agent for agent in spec.agents if agent.agent_type == agent_type), None)
     if found is None:
         return Unscalable(reason=f"there is no agent {agent_type!r}", is_unknown=True)
-    if (reason := _why_not(found, count)) is not None:
+    if (reason := explain_refusal(found, count)) is not None:
         return Unscalable(reason=reason)
     agents = tuple(replace(each, process_count=count) if each is found else each for each in spec.agents)
     configured = {agent_type: found.process_count, **dict(spec.scaled)}
@@ -49,7 +49,8 @@ def scale_if_possible(spec: ClusterSpec, agent_type: str, count: int) -> Cluster
     return spec if isinstance(after, Unscalable) else after
 
 
-def _why_not(agent: AgentSpec, count: int) -> str | None:
+def explain_refusal(agent: AgentSpec, count: int) -> str | None:
+    """Return why an agent cannot have a number of members; None: it can."""
     name = agent.agent_type
     if agent.is_builtin_balancer:
         return f"{name} is the balancer within the cluster; set `frontends` in its configuration instead"

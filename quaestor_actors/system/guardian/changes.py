@@ -24,6 +24,8 @@ from quaestor_actors.core.operator.secret_values import select_secrets
 from quaestor_actors.core.spec import ApplyChanges, ClusterSpec, FailedChange
 from quaestor_actors.errors import OperationError
 
+LAUNCHED = "launched"
+
 ReadFormer = Callable[[Configuration], ClusterSpec | None]
 """Reads a configuration of the history; returns None if it cannot be used any more."""
 
@@ -183,7 +185,7 @@ class Changes:
                 self._say(f"configuration {self._entry.number} never ran, but stays in the history: {error}")
 
     def _first(self, spec: ClusterSpec) -> ClusterSpec:
-        self._add(spec, Wish(by=user_name(), how="launched"), former=None)
+        self._add(spec, Wish(by=user_name(), how=LAUNCHED), former=None)
         return spec
 
     def _go_on(self, entry: Entry, spec: ClusterSpec, read_former: ReadFormer, former: Entry | None) -> ClusterSpec:
@@ -197,9 +199,11 @@ class Changes:
         else:
             self._good_entry = former
             self._good = None if former is None else read_former(former.configuration)
+            # Without steps, nothing would prove a configuration that was launched without a trial.
+            is_untried = entry.how == LAUNCHED and entry.steps == () and entry.result is Result.TRIAL
             self.change = Change(
                 number=entry.number,
-                former=self._good,
+                former=None if is_untried else self._good,
                 canary=entry.canary,
                 steps=_plan_unseen(self._good, spec).steps if entry.steps is None else entry.steps,
                 failure=entry.reason if entry.result is Result.PAUSED else "",
@@ -217,7 +221,7 @@ class Changes:
         if self._aside is not None and self._aside.configuration.is_like(spec.origin):
             self._aside = None
         trial = self.change or Change(number=entry.number, former=None)
-        wish = Wish(by=user_name(), how="launched", canary=trial.canary, is_rollback=self._aside is not None)
+        wish = Wish(by=user_name(), how=LAUNCHED, canary=trial.canary, is_rollback=self._aside is not None)
         self._add(spec, wish, former=trial.former, actions=(what,), steps=_plan_unseen(trial.former, spec).steps)
 
     def _start_changed(
@@ -247,7 +251,7 @@ class Changes:
             self._good, self._good_entry = good, self._accepted(best)
         former = self._good if is_trial else None
         planned = _plan_unseen(former, spec)
-        wish = Wish(by=user_name(), how="launched")
+        wish = Wish(by=user_name(), how=LAUNCHED)
         self._add(spec, wish, former=former, actions=_describe(planned), steps=planned.steps)
         return spec
 
@@ -332,7 +336,7 @@ class Changes:
             serves: whether any member serves.
         """
         if spec.origin is not None and self._is_in_force(spec.origin, is_former=wish.is_rollback):
-            if self.change is not None and self._entry is not None and wish.canary is not None:
+            if self.change is not None and self._entry is not None and wish.canary not in {None, self.change.canary}:
                 # The files were saved a moment ago, so its trial has begun already.
                 self.change = replace(self.change, canary=wish.canary)
                 self._entry = self._history.limit(self._entry, wish.canary)
@@ -391,7 +395,9 @@ class Changes:
             self._end(Result.GOOD)
             self._good, self._good_entry = scaling.unscale(running), self._entry
             return None
-        if running.failed_change is FailedChange.PAUSE or self.change.former is None:
+        # Members that have stopped early could not return during a pause, because others may have their places.
+        may_pause = not any(step.released for step in self.change.steps)
+        if (running.failed_change is FailedChange.PAUSE and may_pause) or self.change.former is None:
             # The change stays: without it, all members would take on the new configuration.
             self.change = replace(self.change, failure=verdict.fault)
             self._entry = self._history.judge(self._entry, Result.PAUSED, verdict.fault)
