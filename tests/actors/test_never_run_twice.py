@@ -73,6 +73,16 @@ def test__while_it_waits__a_new_supervisor_waits_too__and_stop_stops(start: Star
     assert (child.is_alive, tree.states) == (False, {"Db/1": "stopped" if stops else "serving"})
 
 
+def test__renamed__waits_for_the_children_of_the_previous_agent(start: Start) -> None:
+    tree = start(DB)
+    child = tree.processes.fork(tree.member("Db/1"), leaves_group=True)
+    child.ignores.add(signal.SIGTERM)
+    TreeChanges(tree).begin(replace(DB, agent_type="Store"))
+    assert (child.is_alive, len(tree.spawned)) == (True, 1)
+    tree.pass_time(4.0)
+    assert (child.is_alive, list(tree.members)) == (False, ["Store/1"])
+
+
 def test__change_that_adds_the_key_is_rolled_back__starts_no_successor(start: Start) -> None:
     tree = start(replace(DB, never_run_twice=False))
     changes = TreeChanges(tree)
