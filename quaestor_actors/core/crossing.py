@@ -7,7 +7,7 @@ this.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from dataclasses import MISSING, dataclass, fields, is_dataclass
 from typing import Any, TypeGuard
 
 CAPABILITY = "Quaestor Protocol"
@@ -40,6 +40,23 @@ def restored(kind: type[Crossing], received: dict[str, Any]) -> Crossing:
     """
     known = {field.name for field in fields(kind)}
     return kind(**{name: value for name, value in received.items() if name in known})
+
+
+def fill_defaults(part: object) -> None:
+    """Give a received object that is no `Crossing`, and its parts, the defaults of the fields that the sender lacks.
+
+    Such an object travels as its values alone, so the last fields stay unset if an earlier version has sent it.
+    """
+    if isinstance(part, tuple):
+        for each in part:
+            fill_defaults(each)
+    elif is_dataclass(part):
+        for field in fields(part):
+            if hasattr(part, field.name):
+                fill_defaults(getattr(part, field.name))
+            else:
+                default = field.default if field.default_factory is MISSING else field.default_factory()
+                object.__setattr__(part, field.name, default)
 
 
 def trouble_with(versions: object) -> str:

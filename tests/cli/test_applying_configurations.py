@@ -6,6 +6,7 @@ import io
 import json
 import signal
 from collections.abc import Callable, Iterator
+from dataclasses import fields, replace
 from functools import partial
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from support.command_line import quaestor
 from support.commanded_tree import CommandedTree, commanded_tree
 
 from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest
 from quaestor_actors.cli.asking.configuration import read_cluster
 from quaestor_actors.core.operator.history import SAVED
 
@@ -185,3 +187,15 @@ def test__apply__nothing_would_change__but_a_member_crashes__fails(commanded: Co
     answer = quaestor("apply")
     assert answer.code == 1
     assert "not all members serve with the configuration:\n  Worker/2: backing off: " in answer.err
+
+
+def test__plan__for_a_command_of_0_2_0__whose_agents_lack_the_later_fields(commanded: CommandedTree) -> None:
+    tree = commanded.tree
+    agent = replace(tree.spec.agents[0], process_count=3)
+    names = [field.name for field in fields(agent)]
+    for name in names[names.index("never_run_twice") :]:
+        object.__delattr__(agent, name)
+    tree.send(tree.root, PlanRequest(request_id="", spec=replace(tree.spec, agents=(agent,))))
+    tree.settle()
+    (reply,) = (each for each in tree.heard if isinstance(each, PlanReply))
+    assert [(each.verb, each.subject) for each in reply.plan.actions] == [("start", "Worker/3")]

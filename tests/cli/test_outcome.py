@@ -138,6 +138,14 @@ def test__good_configuration__is_done_only_after_its_commit(found: dict[str, Hos
     assert outcome_of(APPLY, found).progress is OPEN
 
 
+@pytest.mark.parametrize(("is_changed", "progress"), [(True, REACHED), (False, OPEN)])
+def test__new_process_during_a_trial__counts_only_with_the_new_configuration(
+    *, is_changed: bool, progress: GoalProgress
+) -> None:
+    found = hosts(member(1, incarnation=2, is_changed=is_changed), result="on_trial")
+    assert [each.progress for each in outcome_of(applying(REPLACE), found).states] == [progress]
+
+
 def test__abort__waits_until_the_added_members_have_gone() -> None:
     abort = applying(replace(REPLACE, incarnation=0), needs_verdict=False, needs_all_members=False)
     assert outcome_of(abort, hosts(member(1), more={"to_remove": ("Worker/1",)}, result="aborted")).progress is OPEN

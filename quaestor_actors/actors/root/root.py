@@ -102,6 +102,7 @@ from quaestor_actors.adapters.records.tally import forget_tallies
 from quaestor_actors.adapters.records.term_file import TermFile
 from quaestor_actors.core.agent.state import Phase, ReplaceAll
 from quaestor_actors.core.change.planning import plan_change
+from quaestor_actors.core.crossing import fill_defaults
 from quaestor_actors.core.hosts import selector
 from quaestor_actors.core.hosts.membership import ROOT
 from quaestor_actors.core.location import join_address
@@ -117,8 +118,8 @@ LAUNCHER = "launcher"
 
 def _wish_of(request: ReloadRequest) -> ReloadWanted:
     """Return what an operator wants. A command of an earlier version sends a request without some of the fields."""
-    names = ("step", "by", "entry", "canary")
-    return ReloadWanted(**{name: getattr(request, name) for name in names if hasattr(request, name)})
+    fill_defaults(request)
+    return ReloadWanted(step=request.step, by=request.by, entry=request.entry, canary=request.canary)
 
 
 class RootSupervisor(ProcessActor):
@@ -164,6 +165,7 @@ class RootSupervisor(ProcessActor):
             case FollowTree():
                 self._add_follower(message.name, sender)
             case PlanRequest():
+                fill_defaults(message.spec)
                 self.send(sender, PlanReply(request_id=message.request_id, plan=self._plan_change(message.spec)))
             case CommandRequest():
                 self.send(sender, self._command(message))

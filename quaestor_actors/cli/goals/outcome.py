@@ -106,6 +106,8 @@ def _judge_configuration(change: Change, wanted: WantedConfiguration, host: Host
         goals = tuple(replace(goal, outcome=WantedState.GONE) if goal.member in removed else goal for goal in goals)
     # Without a history there is no verdict, so only a new process shows that a member has changed.
     states = check([host], [replace(goal, is_settled=is_decided and view is not None) for goal in goals])
+    if is_open and view is not None and view.former is not None:
+        states = _reopen_reverted(states, tree)
     outcome = Outcome(change=change, progress=GoalProgress.OPEN, states=states, configuration=view)
     if error:
         return _fail(outcome, f" {error}")
@@ -166,6 +168,17 @@ def _list_goals(change: Change, wanted: WantedConfiguration, tree: TreeView, *, 
         if (each.is_changed if is_canary else each.member.rpartition("/")[0] in wanted.starts)
     )
     return (*known, *late)
+
+
+def _reopen_reverted(states: Sequence[GoalState], tree: TreeView) -> list[GoalState]:
+    """Return the states during a trial. A member that has failed it gets a new process, too, but has not changed."""
+    unchanged = {each.member for each in tree.members if not each.is_changed and not each.job}
+    return [
+        replace(each, progress=GoalProgress.OPEN)
+        if each.goal.outcome is WantedState.RESTARTED and each.goal.member in unchanged
+        else each
+        for each in states
+    ]
 
 
 def _check_others(
