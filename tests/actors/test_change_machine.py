@@ -156,8 +156,9 @@ class ChangeMachine(RuleBasedStateMachine):
     def kill_member(self, index: int) -> None:
         """Kill one of the newest processes."""
         if alive := self.cluster.alive:
-            self.judge.disturb()
-            self.cluster.processes.crash(alive[-1 - index % len(alive)].process)
+            run = alive[-1 - index % len(alive)]
+            self.judge.see_crash(run)
+            self.cluster.processes.crash(run.process)
 
     def save_again(self, first: str = "") -> None:
         if first == "empty":
@@ -301,6 +302,14 @@ FOUND: dict[str, tuple[list[AnyEdit], list[dict[str, Any]]]] = {
     "a_second_reboot_proves_no_files_that_the_first_one_has_found": (
         [MIGRATION],
         [release(NewCode(("Migrate",)), way="save", then=2 * [(0.0, ("kill", MACHINE))])],
+    ),
+    "a_rolling_restart_spreads_no_canary": (
+        [Edit("Web", {"count": 2})],
+        [release(NewCode(("Web",)), way="canary", then=[(REST, ("command", "restart_rolling", "Web"))])],
+    ),
+    "a_new_supervisor_stops_a_member_whose_port_another_one_needs": (
+        [Edit("Web", {"never_runs_twice": True, **FIXED}), Edit("Mail", {"is_present": True})],
+        [release(SwapPorts("Web", "Mail"), kill=("root", 3))],
     ),
     "a_member_that_returns_has_a_new_number": (
         [Edit("Web", {"count": 2})],

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from quaestor_actors.core.change import interim
+from quaestor_actors.core.change import interim, leaving
 from quaestor_actors.core.change.planning import NOT_UNDONE, TWO_PROCESSES, RunningMember, plan_change
 from quaestor_actors.core.operator.change import Change
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
@@ -21,6 +21,7 @@ from quaestor_actors.core.spec import (
     RestartSpec,
     XdsSpec,
 )
+from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
 
 def server(name, *after, **values):
@@ -179,3 +180,8 @@ def test__port_that_a_member_has_from_an_unfinished_change__means_a_gap():
     old, new = cluster(server("Web", ports=(8000,))), release(cluster(server("Web", ports=(9000,))))
     (action,) = plan_of(old, new, {"Web/1": RunningMember(port=9000)}).actions
     assert action.has_gap
+
+
+def test__agent_that_awaits_several_others__always_names_the_same_one():
+    renamed = frozenset(("New", f"Old{number:02}") for number in range(100))
+    assert leaving.find_awaited(leaving.Leaving(renamed=renamed), ClusterAgents())["New"] == "Old99"

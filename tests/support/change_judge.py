@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from support.drawn_configurations import JOB, SERVERS, STEPS, Agent, Draft, agent_of, number_of, role_of
-from support.simple_cluster import AGENTS_FILE, MACHINE, Run, SimpleCluster
+from support.simple_cluster import AGENTS_FILE, MACHINE, OFFER_S, Run, SimpleCluster
 
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.core.operator.history import Entry, Past, Result
@@ -34,7 +34,7 @@ class Judge:
         self._gaps: set[str] = set()
         """The members and agents for which a plan has announced a gap since the cluster was last at rest."""
         self._released: set[str] = set()
-        """Those of them that stop together, because others need their ports."""
+        """Those of them that stop together, because others need their ports or their data."""
         self._away: set[str] = set()
         """The members whose only process the cluster has stopped, until the next one serves."""
         self._doubled: set[str] = set()
@@ -43,6 +43,9 @@ class Judge:
         self._balancers = 0
         self._disturbed_at = -1.0
         """When a process was last killed, or an operator stopped or scaled an agent."""
+        self._crashed_at: dict[str, float] = {}
+        self._bad_ends: set[float] = set()
+        """When bad programs have ended. On a stopped clock, a change of the same instant takes that for its own."""
         self._untried: set[int] = set()
         """The entries that were launched while no member ran."""
         self._began_at: dict[int, float] = {}
@@ -52,6 +55,11 @@ class Judge:
     def object(self, promise: str, detail: str) -> None:
         self._cluster.note(f"BROKEN: {promise}: {detail}")
         self.objections.append(f"{promise}: {detail}")
+
+    def see_crash(self, run: Run) -> None:
+        """Take in that somebody has killed a process of a member."""
+        self.disturb()
+        self._crashed_at[run.member] = self._now
 
     def disturb(self) -> None:
         """Allow the present change to fail although its programs are good."""
@@ -162,7 +170,13 @@ class Judge:
 
     # Stops
 
+    def see_exit(self, run: Run) -> None:
+        if not run.program.is_good:
+            self._bad_ends.add(self._now)
+
     def see_signal(self, run: Run) -> None:
+        if run.serves_at is None and not self._cluster.is_healthy(run):
+            self.see_exit(run)
         if run.role == JOB:
             self.object("a change kills no run of a job", f"{run} gets a signal")
         if run.role not in SERVERS or not self._cluster.is_healthy(run):
@@ -175,7 +189,8 @@ class Judge:
             self._check_old_process(run)
 
     def _check_gap(self, run: Run, what: str) -> None:
-        if self._is_required(run.member) and not self._may_have_gap(run.member):
+        restarts = self._now < self._crashed_at.get(run.member, 0.0) + OFFER_S
+        if self._is_required(run.member) and not self._may_have_gap(run.member) and not restarts:
             result = self.past.entries[-1].result
             self.object("a service has no gap that the plan did not announce", f"{run} {what} ({result})")
 
@@ -227,7 +242,7 @@ class Judge:
             subject = action.split()[1].removesuffix(":")
             if "stops first" in action or "stops before" in action:
                 self._gaps.add(subject)
-            if "needs port" in action:
+            if "needs port" in action or "stops before" in action:
                 self._released.add(subject)
             if "two processes run" in action:
                 self._doubled.add(subject)
@@ -260,7 +275,8 @@ class Judge:
                 self.object("a change runs its migrations", f"{verdict} without {late}")
             for counts in self.counts.values():
                 counts.add(None)
-        is_disturbed = self.stopped or self._disturbed_at >= self._began_at[entry.number]
+        began_at = self._began_at[entry.number]
+        is_disturbed = self.stopped or self._disturbed_at >= began_at or began_at == self._now in self._bad_ends
         if entry.result in FAILED and draft.is_good and not is_disturbed:
             self.object("a good change succeeds", verdict)
 

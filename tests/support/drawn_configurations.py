@@ -15,6 +15,8 @@ STEPS = ("Migrate", "Seed")
 JOB = "Report"
 ROLES = ("Store", "Migrate", "Seed", "Web", "Mail", JOB)
 """An agent depends only on those before it."""
+_PROGRAMS = dict(zip(ROLES, ("/bin/cat", "/bin/true", "/bin/false", "/bin/echo", "/bin/date", "/bin/ls"), strict=True))
+"""They never run, but must exist."""
 MOST_MEMBERS = 3
 SETTLE_S = 2
 
@@ -211,7 +213,9 @@ class Draft:
                 "startupWaitSeconds": 3,
                 "backoffMaxSeconds": 8,
             }
-        return {"executablePath": "/bin/true"} | {key: value for key, value in keys.items() if value is not None}
+        return {"executablePath": _PROGRAMS[agent.role]} | {
+            key: value for key, value in keys.items() if value is not None
+        }
 
 
 def _limit_count(agent: Agent) -> Agent:

@@ -97,6 +97,9 @@ def outdated(members: Mapping[str, Member], configured: Mapping[str, str]) -> li
 
 
 def _reason_to_replace(member: Member, configured: Mapping[str, str], by_hand: Mapping[str, str]) -> str | None:
+    if member.member_id not in configured:
+        # It has to stop, which a new supervisor may not have begun yet.
+        return None
     return CHANGED if _is_outdated(member, configured) else by_hand.get(member.member_id)
 
 

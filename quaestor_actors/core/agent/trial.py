@@ -98,7 +98,9 @@ class Trial:
 
     def left(self) -> list[str]:
         """Return the members that have still to take on the new specification, now or at a later stage."""
-        return [] if self.stopped else [name for name in self.goal if name not in self.taken and self.changes(name)]
+        if self.stopped or (self.most is not None and sum(map(self.changes, self.taken)) >= self.most):
+            return []
+        return [name for name in self.goal if name not in self.taken and self.changes(name)]
 
 
 def begin(before: Trial, members: Mapping[str, Member], offered: Trial, now: float) -> Trial:

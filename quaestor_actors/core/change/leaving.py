@@ -62,5 +62,6 @@ def find_awaited(leaving: Leaving, cluster: ClusterAgents) -> Mapping[str, str]:
         # The supervisor of a removed agent ends with its last process.
         return cluster.agents[name].report.has_processes if name in cluster.agents else None
 
-    pairs = (each for first, second in leaving.renamed for each in ((first, second), (second, first)))
+    # In a fixed order: another answer is another plan for the agent, whose report leads here again.
+    pairs = (each for first, second in sorted(leaving.renamed) for each in ((first, second), (second, first)))
     return {name: other for name, other in pairs if not has_processes(name) and has_processes(other) is not False}
