@@ -172,7 +172,9 @@ class Service:
                 is_whole = len(found) == self._members and len(set(found.values())) == 1
                 whole_s = now - began if is_whole else None
                 hurt_at = hurt_at or now
-            is_over = whole_s is not None and not applying.is_alive() and now - since > STABLE_S
+            # The command of an earlier version may succeed before anything has changed.
+            has_ended = not applying.is_alive() and (any(self._codes) or hurt_at is not None)
+            is_over = whole_s is not None and has_ended and now - since > STABLE_S
             is_given_up = whole_s is None and not change.is_good and now - (hurt_at or now) > DEADLINE_S
             if is_over or is_given_up or now - began > PATIENCE_S:
                 codes = [*map(str, self._codes), *(["-"] if applying.is_alive() else [])]
@@ -204,7 +206,10 @@ def _deploy(host: Cluster, agents: str) -> int:
     changed = path.with_suffix(".new")
     changed.write_text(path.read_text().partition("\nagents:\n")[0] + f"\nagents:\n{agents}")
     changed.rename(path)
-    return host.run_process("apply", "--yes").returncode
+    done = host.run_process("apply", "--yes")
+    if done.returncode > 1:
+        say(f"apply exited with {done.returncode}: {done.stderr.strip()}")
+    return done.returncode
 
 
 def _restart(host: Cluster) -> int:
