@@ -33,15 +33,18 @@ def find_conflicts(before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpe
 
 def pair_renamed(added: Iterable[AgentSpec], removed: Iterable[AgentSpec]) -> list[tuple[AgentSpec, AgentSpec]]:
     """Return the added and removed agents that may be one agent under two names, and must never run twice."""
-    gone = [agent for agent in removed if agent.job is None]
-    return [(new, old) for new in added if new.job is None for old in gone if _may_share_data(old, new)]
-
-
-def _may_share_data(old: AgentSpec, new: AgentSpec) -> bool:
-    once = [
-        each.never_run_twice or each.floating is not None or each.agent_type == KEY_VALUE_STORE for each in (old, new)
+    new_ones, old_ones = ([agent for agent in each if agent.job is None] for each in (added, removed))
+    old_singles = [agent for agent in old_ones if _is_single(agent)]
+    return [
+        (new, old)
+        for new in new_ones
+        for old in (old_ones if _is_single(new) else old_singles)
+        if (_is_single(old) and _is_single(new)) or has_same_program(old, new)
     ]
-    return all(once) or (any(once) and has_same_program(old, new))
+
+
+def _is_single(agent: AgentSpec) -> bool:
+    return agent.never_run_twice or agent.floating is not None or agent.agent_type == KEY_VALUE_STORE
 
 
 def has_same_program(old: AgentSpec, new: AgentSpec) -> bool:
