@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from support.agent_story import RULES, AgentStory
 
+from quaestor_actors.core.agent.group import resume
 from quaestor_actors.core.agent.state import MembersReconfigured
 from quaestor_actors.core.agent.trial import Stage
 from quaestor_actors.core.member.state import ProcessExited, Spawn, Terminate
@@ -30,8 +31,14 @@ class Step(AgentStory):
         self.spawned(1)
 
     def ends(self, error=""):
+        code = 1 if error else 0
         fact = ProcessExited(
-            incarnation=self.member().incarnation, reason="exited", normal=not error, error=error, output=error
+            incarnation=self.member().incarnation,
+            reason="exited",
+            normal=not error,
+            code=code,
+            error=error,
+            output=error,
         )
         return self.fact(1, fact, after_s=1.0)
 
@@ -79,3 +86,11 @@ def test__run_under_way__is_interrupted_neither_by_a_change_nor_by_going_back():
     assert story.effects == ()
     assert story.ends().of(Spawn) == ["W/1"]
     assert story.spawned(1).feed(BACK).effects == ()
+
+
+def test__exit_code_is_lost__the_step_runs_again():
+    story = Step().ends().feed(change()).spawned(1)
+    group, effects = resume(story.group, [], story.now, story.rules, 0.5)
+    assert (group.trial.stopped, effects[-1]) == ("", Spawn(member_id="W/1", incarnation=3))
+    story.fact(1, ProcessExited(incarnation=2, reason="ended"))
+    assert (story.report.change_stopped, story.of(Spawn)) == ("", ["W/1"])

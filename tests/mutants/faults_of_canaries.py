@@ -40,8 +40,8 @@ FAULTS_OF_CANARIES = (
     Fault(
         name="canaries: a successor of the launcher gives the configuration to all members",
         file="system/guardian/changes.py",
-        old="former=self._good, canary=entry.canary)",
-        new="former=self._good)",
+        old="                canary=entry.canary,\n",
+        new="",
         tests=_KEPT,
     ),
     Fault(

@@ -126,8 +126,8 @@ FAULTS_OF_COMMANDS = (
     Fault(
         name="plan: members with different changes share a line",
         file="core/operator/plan.py",
-        old="(agent or number, action.verb, action.detail)",
-        new='(agent or number, action.verb, "")',
+        old="action.verb, action.detail, action.effect)",
+        new='action.verb, "", "")',
         tests=_PLANS,
     ),
     Fault(

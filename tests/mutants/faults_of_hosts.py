@@ -106,9 +106,9 @@ FAULTS_OF_HOSTS = (
     ),
     Fault(
         name="carried files: a plan writes them",
-        file="system/guardian/asked_changes.py",
-        old="and not reading.wanted.request.only_plans and",
-        new="and",
+        file="system/guardian/deploys.py",
+        old="            elif request.only_plans:\n",
+        new="            elif request.only_plans and not asked.write_files():\n",
         tests=_CARRIED,
     ),
     Fault(

@@ -243,8 +243,8 @@ FAULTS_OF_MEMBERS = (
     Fault(
         name="a stopped member does not stay stopped",
         file="core/member/lifecycle.py",
-        old="    member = replace(member, wanted=False, planned=False, forced=forced, afterwards=fact.afterwards)",
-        new="    member = replace(member, planned=False, forced=forced, afterwards=fact.afterwards)",
+        old="wanted=False, planned=False, forced=forced",
+        new="planned=False, forced=forced",
         tests=_MEMBERS,
     ),
     Fault(

@@ -25,22 +25,22 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="guardian: after a lost tree the configuration of the start holds again",
         file="system/guardian/guardian.py",
-        old="            self._use_spec(spec)\n        # The root reports",
-        new="        # The root reports",
+        old="            spec=self._deploys.spec,\n",
+        new='            spec=self.__dict__.setdefault("first", self._deploys.spec),\n',
         tests=_GUARDIAN,
     ),
     Fault(
         name="guardian: a new tree does not learn of an agent that was being removed",
         file="system/guardian/guardian.py",
-        old="            self._former = plan.former_agents(self._spec, spec, self._former)\n",
+        old="            former=self._deploys.removed,\n",
         new="",
         tests=_GUARDIAN,
     ),
     Fault(
         name="guardian: a configuration that the root refuses holds for the next tree",
-        file="system/guardian/guardian.py",
-        old="        if refusal is None:\n",
-        new="        if True:\n",
+        file="system/guardian/deploys.py",
+        old="            # The root reports the consequences, also a refusal.\n",
+        new="            self._use(spec)\n",
         tests=_GUARDIAN,
     ),
     Fault(
@@ -102,7 +102,7 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="root: a refused configuration takes effect",
         file="actors/root/root.py",
-        old="        if found.refusal is not None:\n            return\n",
+        old="            if found.refusal is not None:\n                return\n",
         new="",
         tests=_OPERATORS,
     ),
@@ -116,8 +116,8 @@ FAULTS_OF_THE_SYSTEM = (
     Fault(
         name="root: scaling is lost with the tree",
         file="actors/root/root.py",
-        old="            self._launcher.send(Scaled(before=before, after=after, plan=found, by=request.by))\n",
-        new="",
+        old="            self._launcher.send(\n                Scaled(",
+        new="            print(\n                Scaled(",
         tests=("tests/cli/test_commanding_members.py",),
     ),
     Fault(
