@@ -162,19 +162,22 @@ def _recycling_spec(keys: AgentKeys) -> RecyclingSpec:
     )
 
 
-def with_release(spec: AgentSpec, folder: Path, links: Mapping[str, str]) -> AgentSpec:
+def with_release(spec: AgentSpec, folder: Path, links: Mapping[str, str], *, is_one_off: bool) -> AgentSpec:
     """Return the specification with its release: the folder behind the link that leads to its program, folder or files.
 
     Args:
         spec: the specification of the agent.
         folder: the folder of the configuration, from `stable_name`.
         links: those in its path.
+        is_one_off: it runs for every release. A migration that is left out does harm, and one too many does not.
     """
     if not links:
         return spec
     # A new release does not concern etcd: it keeps its data, and reads changed certificates by itself.
     files = () if spec.agent_type == KEY_VALUE_STORE else _named_files(spec, folder, links)
-    release = release_of(folder, spec.executable, spec.working_directory, *files, links=links)
+    release = release_of(
+        folder, spec.executable, spec.working_directory, *files, str(folder) if is_one_off else None, links=links
+    )
     return replace(spec, release=release, links=() if release is None else tuple(links.items()))
 
 

@@ -401,7 +401,9 @@ def _specs(agents: tuple[AgentSection, ...], etcd: EtcdAgent | None, context: _C
             check_probe(agent, context.report)
         # Every host uses etcd, so every specification has its agent, even where etcd does not run.
         if agent.is_here or agent.agent_type == KEY_VALUE_STORE:
-            spec = _spec(agent, etcd, depends_on.get(agent.agent_type, ()), context)
+            spec = _spec(
+                agent, etcd, depends_on.get(agent.agent_type, ()), context, is_one_off=agent.agent_type in one_off
+            )
             if agent.floating is not None and agent.agent_type in one_off:
                 digest = compute_step_digest(
                     agent.section.keys, spec, cluster=context.cluster, directory=context.folder
@@ -413,7 +415,12 @@ def _specs(agents: tuple[AgentSection, ...], etcd: EtcdAgent | None, context: _C
 
 
 def _spec(
-    agent: AgentSection, etcd: EtcdAgent | None, depends_on: tuple[tuple[str, Condition], ...], context: _Context
+    agent: AgentSection,
+    etcd: EtcdAgent | None,
+    depends_on: tuple[tuple[str, Condition], ...],
+    context: _Context,
+    *,
+    is_one_off: bool,
 ) -> AgentSpec:
     """Return the specification of an agent; report everything that this machine lacks for it."""
     report, environ, folder = context.report, context.environ, context.folder
@@ -444,7 +451,7 @@ def _spec(
         missing_env_file=secrets.missing_file,
         limit_places=places_of_limits(agent, report),
     )
-    spec = with_release(spec, folder, context.links)
+    spec = with_release(spec, folder, context.links, is_one_off=is_one_off)
     if (risk := describe_risk(spec)) is not None:
         report.warn(agent.section.place_of("executablePath"), "; ".join(risk))
     if etcd is not None and agent is etcd.agent:

@@ -44,7 +44,7 @@ def test__rollback__brings_a_former_configuration_back(
     assert len(commanded.tree.states) == members
     assert answer.out.splitlines()[-1] == "stop Worker/3: gone"
     assert f"configuration {number}, apply by anna" in answer.err
-    assert f"still others: {file}; " in answer.err
+    assert f"these files differ from it: {file}; " in answer.err
     assert f"`quaestor history {number} --files` prints" in answer.err
 
 

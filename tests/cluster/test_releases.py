@@ -92,7 +92,7 @@ def test__release_that_fails__leaves_the_members_in_the_one_before(cluster: Clus
     answer = cluster.run("rollback", "1", "--yes")
     assert answer.returncode == 0, answer.stderr
     wait_for_release(cluster, 1)
-    assert f"still others: {current}; " in answer.stderr
+    assert f"these files differ from it: {current}; " in answer.stderr
 
 
 @pytest.mark.long

@@ -59,6 +59,16 @@ def test__next_release__changes_agents__although_the_file_is_the_same(releases: 
     assert changed == ["Own", "Inside", "Script", "Option"]
 
 
+def test__one_off_step__belongs_to_the_release__although_it_names_nothing_in_it(releases: Path) -> None:
+    (releases / "current" / CLUSTER_FILE).write_text(
+        "clusterConfig: {name: shop}\nagents:\n"
+        "  Migrate: {executablePath: /bin/sh, workingDirectory: /, probe: none, restart: temporary}\n"
+        "  Web: {executablePath: /bin/sh, workingDirectory: /, dependsOn: {Migrate: completed}}\n"
+    )
+    found = agents(releases / "current")
+    assert (found["Migrate"].release, found["Web"].release) == (str(releases / "releases" / "1"), None)
+
+
 def test__folder_without_links__has_no_release(releases: Path) -> None:
     assert {agent.release for agent in agents(releases / "releases" / "1").values()} == {None}
 

@@ -94,3 +94,12 @@ def test__exit_code_is_lost__the_step_runs_again():
     assert (group.trial.stopped, effects[-1]) == ("", Spawn(member_id="W/1", incarnation=3))
     story.fact(1, ProcessExited(incarnation=2, reason="ended"))
     assert (story.report.change_stopped, story.of(Spawn)) == ("", ["W/1"])
+
+
+def test__run_of_an_aborted_change__keeps_its_time_limit():
+    story = Step().ends().feed(change()).spawned(1).feed(BACK)
+    assert story.time(60.0).of(Terminate) == ["W/1"]
+
+
+def test__run_at_the_start_of_the_cluster__has_no_time_limit():
+    assert Step().time(600.0).of(Terminate) == []

@@ -8,7 +8,7 @@ import pytest
 
 from quaestor_actors.core.change import interim, leaving
 from quaestor_actors.core.change.planning import NOT_UNDONE, TWO_PROCESSES, RunningMember, plan_change
-from quaestor_actors.core.operator.change import Change
+from quaestor_actors.core.operator.change import Canary, Change
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import (
@@ -152,7 +152,7 @@ def test__replacement__says_whether_two_processes_run_or_none(values, member, ef
 def test__member_stops_before_the_verdict__only_if_its_place_is_needed(old, new, released):
     planned = plan_change(cluster(*old), None, cluster(*new), {})
     assert planned.steps[0].released == released
-    assert (plan_of(cluster(*old), cluster(*new), is_canary=True).refusal is not None) == bool(released)
+    assert (plan_of(cluster(*old), cluster(*new), canary=Canary(count=1)).refusal is not None) == bool(released)
 
 
 def test__digest__differs_with_a_secret_that_the_plan_does_not_show():
@@ -164,7 +164,9 @@ def test__digest__differs_with_a_secret_that_the_plan_does_not_show():
 def test__change_during_a_canary__is_planned_from_the_last_good_one__and_undoes_the_canary():
     good = cluster(server("Web", process_count=2), server("Mail"))
     members = {"Web/1": RunningMember(is_changed=True), "Web/2": RunningMember()}
-    plan = plan_change(release(good, "Web"), Change(number=2, former=good), release(good, "Mail"), members).plan
+    plan = plan_change(
+        release(good, "Web"), Change(number=2, former=good, canary=Canary(count=1)), release(good, "Mail"), members
+    ).plan
     assert ({each.subject for each in plan.actions}, plan.steps[0]) == ({"Web/1", "Mail/1"}, "prove Mail")
 
 

@@ -250,3 +250,16 @@ def test__changed_health_check__nobody_serves_by_the_former_one__all_get_it_at_o
     same = dict(story.group.configured)
     story.feed(MembersReconfigured(configured=same, change=1, former=same, has_new_check=True))
     assert (story.group.trial.is_proven, dict(story.group.beside)) == (True, {})
+
+
+def test__rolling_restart_during_a_canary__each_member_keeps_its_specification() -> None:
+    story = Change(members=2, most=1).successor_serves().time(5.0)
+    story.feed(MemberFact(member_id=beside("W/1"), fact=ProcessExited(incarnation=1, reason="ended")))
+    story.feed(RestartRolling(members=("W/2",))).successor_serves(2)
+    assert (story.of(SwitchProcesses), story.member(2).fingerprint, story.with_new) == (["W/2"], "f1", ["W/1"])
+
+
+def test__place_of_a_member_is_needed__its_proven_successor_takes_over() -> None:
+    story = Change(stage=Stage.PROVE).successor_serves().time(5.0)
+    story.feed(replace(story.event, released=frozenset({"W/1"})))
+    assert (story.of(Terminate), story.states, story.with_new) == ([beside("W/1")], [MemberState.SERVING], ["W/1"])

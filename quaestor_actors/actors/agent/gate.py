@@ -34,7 +34,7 @@ class AgentGate:
         self._owner = owner
         self._has_dependencies = is_open
         self.missing = ""
-        """What this machine lacks, or which agent must stop first, for people."""
+        """What this machine lacks, or why the root holds the agent, for people."""
         self._is_lack = False
 
     @property
@@ -47,18 +47,15 @@ class AgentGate:
         self._has_dependencies = True
         return () if self.missing else (GateOpened(),)
 
-    def look(self, spec: AgentSpec, *, former: AgentSpec | None = None, awaited: str = "") -> tuple[Event, ...]:
+    def look(self, spec: AgentSpec, *, former: AgentSpec | None = None, held: str = "") -> tuple[Event, ...]:
         """Look whether the machine has what a start needs; call this before members may start, and at `WAKE_KEY`.
 
         During a trial, members may start if the machine has everything for either specification. They never start
-        before the agent `awaited` has stopped.
+        while the root gives a reason in `held`.
         """
         can_go_on = former is not None and not self._owner.outside.make(start_needs.lacking, former)
         lack = "" if can_go_on else self._owner.outside.make(start_needs.lacking, spec)
-        before, self.missing = (
-            self.missing,
-            lack or (awaited and f"{awaited} has not stopped, and may use the same data"),
-        )
+        before, self.missing = self.missing, lack or held
         self._is_lack = bool(lack)
         self._owner.wake_at(WAKE_KEY, self._owner.outside.clock() + LOOK_EVERY_S if self.missing else None)
         if self.missing == before:

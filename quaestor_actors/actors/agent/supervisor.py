@@ -424,7 +424,7 @@ class AgentSupervisor(CarriedActor):
     def _look_at_gate(self) -> tuple[Event, ...]:
         # If only the new specification lacks something, its trial fails, and members go on with the last good one.
         # If only the former one lacks something, the new one is the remedy.
-        return self._gate.look(self._spec, former=self._plan.former, awaited=self._plan.awaited)
+        return self._gate.look(self._spec, former=self._plan.former, held=self._plan.held)
 
     def _configure(self, message: ConfigureAgent) -> None:
         plan = message.plan

@@ -56,8 +56,8 @@ class AgentPlan:
     released: frozenset[str] = frozenset()
     failure: str = ""
     """These three as in `core.change.progress`."""
-    awaited: str = ""
-    """An agent that must have stopped before a member starts; empty: there is none."""
+    held: str = ""
+    """Why members must neither start nor be replaced yet; empty: they may."""
     turn: StepTurn = field(default_factory=StepTurn)
     """Of a floating one-off step."""
 

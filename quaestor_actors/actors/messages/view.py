@@ -140,6 +140,8 @@ class AgentView(Crossing):
     """How many of them run with it."""
     settles_at: float | None = None
     """When the first member will have served with it for long enough; None: it has, or does not serve yet."""
+    is_one_off: bool = False
+    """Others wait until it has completed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

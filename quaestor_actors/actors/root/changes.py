@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping
 
 from quaestor_actors.actors.messages.view import MemberView
-from quaestor_actors.core.change import interim, leaving, progress
+from quaestor_actors.core.change import interim, late_runs, leaving, progress
 from quaestor_actors.core.change.leaving import Leaving
 from quaestor_actors.core.change.progress import Progress
 from quaestor_actors.core.member.state import AT_REST
@@ -21,11 +21,11 @@ class RootChanges:
         """Begin as `take` does; `removed` are agents whose members an earlier root may have left."""
         self.wanted = wanted
         self.progress: Progress | None = None
-        self.awaited: Mapping[str, str] = {}
-        """The agents that must not start yet, each with the one that has to stop first."""
         self._leaving = Leaving()
+        self.late_runs: late_runs.LateRuns = {}
         self._take(wanted, change, removed)
-        self.awaited = leaving.find_awaited(self._leaving, ClusterAgents())
+        self.held = self._find_held(ClusterAgents())
+        """The agents whose members must neither start nor be replaced yet, each with the reason."""
 
     @property
     def change(self) -> Change | None:
@@ -35,31 +35,32 @@ class RootChanges:
     @property
     def running(self) -> ClusterSpec:
         """The specification that the cluster runs now."""
-        return self._leaving.add_to(self._merged)
+        return late_runs.add_to(self._leaving.add_to(self._merged), self.late_runs)
 
-    def take(self, wanted: ClusterSpec, change: Change | None) -> None:
-        """Work towards this specification from now on."""
+    def take(self, wanted: ClusterSpec, change: Change | None, cluster: ClusterAgents) -> None:
+        """Work towards this specification from now on; `cluster` has the last reports."""
+        if (before := self.progress) is not None and (change is None or change.number != before.change.number):
+            self.late_runs = {**self.late_runs, **late_runs.find(before, self.wanted, cluster)}
         self._take(wanted, change, self.wanted.agents, self._merged.agents)
 
     def _take(self, wanted: ClusterSpec, change: Change | None, *previous: Iterable[AgentSpec]) -> None:
         self.wanted, self._merged = wanted, interim.merge(wanted, change)
-        self.progress = progress.follow(self.progress, change)
+        self.configured = frozenset(agent.agent_type for agent in self._merged.agents)
+        """The agents of either specification."""
+        self.progress = progress.follow(self.progress, change, awaited=tuple(sorted(self.late_runs)))
         good = () if change is None or change.former is None else change.former.agents
         self.good = interim.by_type(good)
         """The agents of the last good specification, during a trial."""
         for agents in (*previous, good):
             self._leaving = leaving.note(self._leaving, agents, self._merged, wanted)
 
-    def advance(self, cluster: ClusterAgents, agents: Iterable[str]) -> tuple[set[str], Verdict | None]:
-        """Go on after new reports; return the agents whose plans are other ones now, and a new verdict.
-
-        Args:
-            cluster: the last reports.
-            agents: those that keep members.
-        """
+    def advance(
+        self, cluster: ClusterAgents, agents: Iterable[AgentSpec], unplaced: Container[str]
+    ) -> tuple[set[str], Verdict | None]:
+        """Go on as `progress.advance` does; return the agents whose plans are other ones now, and a new verdict."""
         if (before := self.progress) is None:
             return set(), None
-        after = self.progress = progress.advance(before, cluster, agents)
+        after = self.progress = progress.advance(before, cluster, agents, unplaced)
         if after is before:
             return set(), None
         staged = (name for name in after.stages if after.stage_of(name) != before.stage_of(name))
@@ -67,24 +68,26 @@ class RootChanges:
         names = set(cluster.agents) if after.failure else {*staged, *released}
         return names, after.verdict if after.verdict != before.verdict else None
 
-    def forget_jobs(self, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:
-        """Let removed jobs go whose last run has ended; return whether `running` is another one now."""
+    def forget_runs(self, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:
+        """Forget the removed jobs and the one-off steps whose last runs have ended; if there are any, call `take`."""
         finished = {job.agent_type for job in self._leaving.jobs if _is_finished(job.agent_type, cluster, members)}
         if finished:
             self._leaving = leaving.forget_jobs(self._leaving, finished)
-        return bool(finished)
+        before, self.late_runs = self.late_runs, late_runs.keep_running(self.late_runs, cluster)
+        return bool(finished) or len(before) != len(self.late_runs)
 
-    def update_awaited(self, cluster: ClusterAgents, supervised: Container[str]) -> set[str]:
-        """Return the agents that have begun or ceased to wait for another one."""
-        before = self.awaited
-        self._leaving = leaving.forget_renamed(self._leaving, supervised)
-        self.awaited = leaving.find_awaited(self._leaving, cluster)
-        return {name for name, _ in before.items() ^ self.awaited.items()}
+    def update_held(self, cluster: ClusterAgents, supervised: Iterable[str]) -> set[str]:
+        """Return the agents that have begun or ceased to be held; `supervised` are those with a supervisor."""
+        before = self.held
+        if self._leaving.renamed:
+            self._leaving = leaving.forget_renamed(self._leaving, set(supervised))
+        self.held = self._find_held(cluster)
+        return {name for name, _ in before.items() ^ self.held.items()}
 
-    @property
-    def has_renamed(self) -> bool:
-        """Whether `update_awaited` has anything to do."""
-        return bool(self._leaving.renamed)
+    def _find_held(self, cluster: ClusterAgents) -> dict[str, str]:
+        awaited = leaving.find_awaited(self._leaving, cluster).items()
+        by_data = {name: f"{other} has not stopped, and may use the same data" for name, other in awaited}
+        return by_data | late_runs.find_held(self.late_runs)
 
 
 def _is_finished(job: str, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:

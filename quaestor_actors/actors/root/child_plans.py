@@ -136,6 +136,7 @@ class ChildPlans:
         self._control_plane = _control_plane_for_members(spec)
         good = None if self.changes.change is None else self.changes.change.former
         self._one_offs = self.changes.wanted.one_off_steps | (frozenset() if good is None else good.one_off_steps)
+        self._one_offs |= frozenset(self.changes.late_runs)
 
     @property
     def balancers(self) -> list[str]:
@@ -189,7 +190,7 @@ class ChildPlans:
 
     def _plan_of(self, agent: AgentSpec) -> AgentPlan:
         rules = rules_of(agent, self.spec, processors=os.cpu_count() or 1)
-        is_kept = agent_name(agent.agent_type) in self.agents
+        is_kept = agent.agent_type in self.changes.configured
         grant = 0 if agent.floating is None else self.grant
         plan = AgentPlan(
             spec=agent,
@@ -199,7 +200,7 @@ class ChildPlans:
             control_plane=self._control_plane,
             host=self.spec.host,
             turn=self.turns.get(agent.agent_type, StepTurn()),
-            awaited=self.changes.awaited.get(agent.agent_type, ""),
+            held=self.changes.held.get(agent.agent_type, ""),
         )
         progress = self.changes.progress
         return plan if progress is None or not is_kept else self._add_change(plan, progress)

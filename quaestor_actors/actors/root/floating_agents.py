@@ -77,6 +77,23 @@ class FloatingAgents:
         """Return a specification with the granted members."""
         return granted_to(spec, self._grant.slots)
 
+    def find_unplaced(self) -> set[str]:
+        """Return the agents whose members this host has still to place or to take on, as far as it can know that.
+
+        Another coordinator places an agent only when its own host has changed, which may be later.
+        """
+        view, host = self.view, self._plans.spec.host
+        if view is None or view.trouble or view.coordinator != host:
+            return set()
+        places = {each.member: each.host for each in view.places}
+        return {
+            slot.agent
+            for agent in floating_of(self._plans.spec)
+            for slot in agent.slots
+            if places.get(f"{slot.agent}/{slot.number}", host) == host
+            and (slot not in self._grant.slots or self._carried_out.get(slot.agent) != self._grant.number)
+        }
+
     def handle(self, message: Any) -> bool:
         """Handle a message of the coordinator; return whether it was one."""
         match message:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from dataclasses import replace
+from itertools import chain
 from pathlib import Path
 from typing import Any, assert_never
 
@@ -29,6 +30,7 @@ from quaestor_actors.actors.messages.configuration import (
     ConfigurationRequest,
     ConfigurationWanted,
 )
+from quaestor_actors.actors.messages.coordinator import CoordinationReported
 from quaestor_actors.actors.messages.hosts import HostsChanged, HostsReply, HostsRequest, PassedOn
 from quaestor_actors.actors.messages.launcher import (
     Changed,
@@ -226,6 +228,9 @@ class RootSupervisor(ProcessActor):
 
     def _delegate(self, message: Any, sender: ActorAddress) -> bool:
         """Pass a message to the part of the root that handles it; return whether there is one."""
+        if isinstance(message, CoordinationReported):
+            # A change may wait for the places.
+            self._note_change()
         return (
             self._children.handle(message, sender)
             or self._offers.handle(message, sender)
@@ -333,10 +338,11 @@ class RootSupervisor(ProcessActor):
         """Begin the next steps of a change, and tell the launcher how it has ended, as soon as it has."""
         if self._children.state.stopping:
             return
-        if self._changes.forget_jobs(self._cluster, self._view.members):
+        if self._changes.forget_runs(self._cluster, self._view.members):
             self._change(self._changes.wanted, self._changes.change)
-        names, verdict = self._changes.advance(self._cluster, (each.agent_type for each in self._plans.agents.values()))
-        for name in names | self._update_awaited():
+        unplaced = () if self._changes.progress is None else self._floating.find_unplaced()
+        names, verdict = self._changes.advance(self._cluster, self._plans.agents.values(), unplaced)
+        for name in names | self._update_held():
             if agent_name(name) in self._plans.agents:
                 self._send_plan(self._plans.agent_plan(agent_name(name)))
         if verdict is not None:
@@ -350,11 +356,9 @@ class RootSupervisor(ProcessActor):
         ):
             self._note_configuration(shown)
 
-    def _update_awaited(self) -> set[str]:
-        if not self._changes.has_renamed and not self._changes.awaited:
-            return set()
-        supervisors = {*self._children.state.children, *self._plans.agents}
-        return self._changes.update_awaited(self._cluster, {name.removeprefix("agent/") for name in supervisors})
+    def _update_held(self) -> set[str]:
+        supervisors = chain(self._children.state.children, self._plans.agents)
+        return self._changes.update_held(self._cluster, (name.removeprefix("agent/") for name in supervisors))
 
     def _balancer_changed(self, message: BalancerChanged) -> None:
         self._view.balancer_address = message.address
@@ -444,6 +448,8 @@ class RootSupervisor(ProcessActor):
         agent, count = request.agent, request.count
         before, after = self._changes.wanted, scaling.scaled(self._changes.wanted, agent, count)
         if isinstance(after, scaling.Unscalable):
+            if after.is_unknown and agent in self._changes.good:
+                after = scaling.Unscalable(reason=f"the configuration on trial removes {agent}; abort it first")
             return ScaleReply(request_id=request.request_id, plan=plan.Plan(), refused=after)
         if (good := self._changes.good.get(agent)) is not None and (reason := scaling.explain_refusal(good, count)):
             refused = scaling.Unscalable(reason=f"until the change is in force, {reason}")
@@ -474,11 +480,11 @@ class RootSupervisor(ProcessActor):
         actors_before = self._plans.user_actors
         tls_before = self._plans.tls_of_services()
         plans_before = {name: self._plans.agent_plan(name) for name in kept}
-        self._changes.take(wanted, change)
+        self._changes.take(wanted, change, self._cluster)
         spec = self._changes.running
         self._plans.spec = self._floating.applied(spec)
         self._decide(cluster_agents.ClusterReconfigured(spec=spec))
-        self._update_awaited()
+        self._update_held()
         self._note_change()
         self._view.remove_agents(kept - set(self._plans.agents))
         self._pending.keep_only(set(self._plans.agents))

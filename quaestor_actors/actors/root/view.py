@@ -264,6 +264,7 @@ class RootView:
             rolling_restarts=agent.report.rolling_restarts,
             affected=agent.report.affected,
             changed=agent.report.changed,
+            is_one_off=agent.report.is_one_off,
             settles_at=None if agent.report.settles_at is None else self._root.epoch_of(agent.report.settles_at),
         )
 

@@ -162,6 +162,7 @@ def _phase(group: Group) -> dict[str, Any]:
         "unconfirmed": sorted(group.offers.unconfirmed),
         "kept": group.is_kept,
         "has_completed": group.has_completed,
+        "has_time_limit": group.has_time_limit,
         "trial": {
             "number": group.trial.number,
             "taken": dict(group.trial.taken),
@@ -204,6 +205,7 @@ def _take(record: Mapping[str, Any], members: dict[str, Member], phase: dict[str
                 offers=Offers(unconfirmed=frozenset(str(name) for name in document.get("unconfirmed", ()))),
                 is_kept=bool(document.get("kept")),
                 has_completed=bool(document.get("has_completed")),
+                has_time_limit=bool(document.get("has_time_limit")),
                 trial=_trial(document["trial"]) if "trial" in document else Trial(),
             )
         case _:

@@ -10,7 +10,7 @@ from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.cli.advice import quaestor
 from quaestor_actors.cli.asking.hosts import THIS_HOST, ask_hosts, own_host, why_not
-from quaestor_actors.cli.goals.goals import Goal, goals_of_plan
+from quaestor_actors.cli.goals.goals import Goal, WantedState, goals_of_plan
 from quaestor_actors.core.hosts.selector import on_host, spelled
 from quaestor_actors.core.operator.plan import Action
 from quaestor_actors.core.spec import ClusterSpec
@@ -62,7 +62,11 @@ def scale_agent(directory: Path, agent: str, count: int, *, by: str = "") -> Sca
             raise ConflictError(f"{what}. {instead_of(agent, (), agents)}")
         return replace(scaled, refusal=f"{refused.reason}; nothing was done")
     # The plan names each new member, so no specification is needed.
-    goals = goals_of_plan(reply.plan, ClusterSpec(name=directory.name), before, host=elsewhere)
+    found = goals_of_plan(reply.plan, ClusterSpec(name=directory.name), replace(before, agents=()), host=elsewhere)
+    # A change that is under way may replace the members later. That is not this command's to wait for.
+    goals = tuple(
+        each if each.outcome is WantedState.GONE else replace(each, outcome=WantedState.SERVING) for each in found
+    )
     return replace(scaled, actions=reply.plan.actions, goals=goals)
 
 

@@ -6,6 +6,7 @@ import contextlib
 import gc
 import logging
 import os
+import signal
 import sys
 from collections.abc import Callable
 from dataclasses import replace
@@ -71,6 +72,9 @@ def _run(
     read: Callable[..., Reading], directory: Path | None, console: Console, log_format: LogFormat, *, detach: bool
 ) -> int:
     require_system_calls()
+    if not detach and signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
+        # It asks for the files to be read, which this does anyway. Unlike SIG_IGN, a handler does not pass to members.
+        signal.signal(signal.SIGHUP, lambda *_: None)
     # The garbage collector would look at hundreds of new modules again and again, in this process and in the reader.
     gc.disable()
     # At the start, missing programs may still come, like a disk at boot. A later change that needs them is refused.

@@ -48,7 +48,7 @@ def rollback(
     change_here(directory, request, options, former=entry.configuration)
     if changed := changed_since(entry.configuration):
         click.echo(
-            f"still others: {', '.join(changed)}; the next `apply` or change of a file reads them: "
+            f"these files differ from it: {', '.join(changed)}; the next `apply` or change of a file reads them: "
             f"`quaestor history {entry.number} --files` prints what belongs there",
             err=True,
         )

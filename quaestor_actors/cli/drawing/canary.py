@@ -62,7 +62,7 @@ def sides(
         for host, tree in trees.items()
         if tree.change is not None and tree.change.canary
         for agent in tree.agents
-        if agent.affected
+        if agent.affected and not agent.is_one_off
         for is_canary in (False, True)
     ]
 

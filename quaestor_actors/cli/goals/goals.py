@@ -187,6 +187,9 @@ def _check_tree(tree: TreeView, goals: Iterable[Goal]) -> list[GoalState]:
     for goal in goals:
         agent = agents.get(_agent_of(goal.member))
         state = _state_of(goal, known.get(goal.member), agent)
+        if goal.is_settled and goal.member not in known and _agent_of(goal.member) in tree.scaled:
+            # An operator has scaled it away meanwhile.
+            continue
         if goal.rolling_before is not None and agent is not None and state.progress is GoalProgress.OPEN:
             has_aborted = agent.aborted and agent.rolling_restarts > goal.rolling_before
             if has_aborted:
@@ -205,6 +208,15 @@ def _state_of(goal: Goal, member: MemberView | None, agent: AgentView | None) ->
     # The run of a removed job may finish, however long that takes.
     is_final = goal.is_settled and (goal.outcome is not WantedState.GONE or member.job is not None)
     progress = _judge_settled(goal, member, agent) if is_final else _progress(goal, member, agent)
+    is_tried = (
+        agent is not None
+        and agent.is_one_off
+        and agent.affected
+        and goal.outcome in {WantedState.RESTARTED, WantedState.REPLACED}
+    )
+    if is_tried and (member.state in UP or (member.completed and member.failed_at is not None)):
+        # A change needs its end, and the verdict tells of its failure.
+        progress = GoalProgress.OPEN
     return GoalState(goal=goal, progress=progress, state=counted_state(member), reason=member.reason)
 
 

@@ -154,7 +154,7 @@ def explain_late_canary(tree: TreeView, canary: Canary) -> str:
         who, back = f"{late.changed} members of {late.agent} have", quaestor("abort")
     return (
         f"a canary of {canary} comes too late: {who} configuration {view.number} already ({view.how}); "
-        f"run `{back}` first, or set `applyChanges: manual` so that saved files wait for `apply`"
+        f"run `{back}` first; with `applyChanges: manual`, saved files wait for `apply`"
     )
 
 

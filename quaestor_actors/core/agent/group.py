@@ -12,6 +12,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from types import MappingProxyType
 from typing import assert_never
@@ -75,6 +76,7 @@ from quaestor_actors.core.member.state import (
 from quaestor_actors.core.restart import AutoShutdown, Strategy
 
 Step = tuple[Group, tuple[Effect, ...]]
+RELEASED = "another member needs its port or its data"
 
 
 def member_names(agent_type: str, count: int) -> list[str]:
@@ -281,15 +283,26 @@ class _Decision:
     def _reconfigure(self, event: MembersReconfigured) -> None:
         # A job that becomes a service no longer waits for its time.
         jobs = [name for name, before in self._group.configured.items() if before.startswith(OF_JOB)]
+        released = event.released - self._group.trial.released
+        if event.change == self._group.trial.number:
+            self._hand_over(released)
         change = trial.begin(self._group.trial, self._members, event.trial, self._now)
         self._group = replace(self._group, trial=change, ports=event.ports, ends_first=False)
-        has_new = self._configure(change.configured, added=event.added, gone=event.gone)
+        has_new = self._configure(change.configured, added=event.added, gone=RELEASED if released else event.gone)
         self._apply(list(self._group.configured), RulesChanged())
         if self._group.phase in {Phase.STOPPING, Phase.DONE}:
             return
         if not self._rules.is_job:
             self._apply([name for name in jobs if name in self._group.configured], StartRequested(reason=event.added))
         self._retry_changed(has_new=has_new)
+
+    def _hand_over(self, names: AbstractSet[str]) -> None:
+        """Let the proven successors of members take over, because the places of the old processes are needed."""
+        change = self._group.trial
+        for name in filter(self._is_for_change, sorted(names) if change.is_proven else ()):
+            successor, member = self._beside.get(name), self._members.get(name)
+            if successor is not None and successor.state in UP and member and member.state in UP:
+                self._switch(name)
 
     def _configure(self, configured: Mapping[str, str], *, added: str, gone: str) -> bool:
         """Have these members from now on, and start and stop the difference; return whether any is new."""
@@ -308,7 +321,8 @@ class _Decision:
         return bool(new or back)
 
     def _new_member(self, name: str, added: str) -> Member:
-        reason = added if self._members or self._group.trial.former is not None else "cluster start"
+        former = self._group.trial.former
+        reason = added if self._members or (former is not None and name not in former) else "cluster start"
         last = self._group.retired.get(name, 0)
         return Member(member_id=name, reason=reason, since=self._now, incarnation=last, retired=last)
 
@@ -537,7 +551,9 @@ class _Decision:
             return self._keep(self._group.configured, self._members)
         blocked = ports.find_blocked(self._group.ports, self._everyone) if self._group.ports else frozenset[str]()
         if change.former is not None:
-            followed = frozenset(name for name, other in self._beside.items() if other.wanted)
+            followed = frozenset(
+                name for name, other in self._beside.items() if other.wanted and self._is_for_change(name)
+            )
             goals = trial.choose_goals(change, self._members, followed=followed, blocked=blocked)
             self._start_with(goals)
             return goals
@@ -608,8 +624,12 @@ class _Decision:
 
     def _goal_of(self, name: str) -> str:
         """Return the fingerprint that a successor of a member gets."""
+        return self._group.trial.goal[name] if self._is_for_change(name) else self._group.configured[name]
+
+    def _is_for_change(self, name: str) -> bool:
+        """Return whether the successor of a member tries the change. That of a rolling restart changes nothing."""
         change = self._group.trial
-        return change.goal[name] if change.is_open and name in change.left() else self._group.configured[name]
+        return change.is_open and name not in self._group.rollout.under_way and name in change.left()
 
     def _take_on(self, names: Iterable[str]) -> None:
         """Give members the new specification; their processes end now, or they have none."""
@@ -637,9 +657,10 @@ class _Decision:
         change, configured = self._group.trial, self._group.configured
         if configured and one_off.have_completed(configured, self._members):
             self._group = replace(self._group, has_completed=True)
-        limit_s = self._rules.max_run_s
-        late = [name for name, at in one_off.list_deadlines(change, self._members, limit_s).items() if at <= self._now]
-        self._apply(late, StopRequested(reason=one_off.describe_overdue(limit_s)))
+        is_limited = one_off.has_time_limit(change, self._members, had_one=self._group.has_time_limit)
+        self._group = replace(self._group, has_time_limit=is_limited)
+        late = [name for name, at in self._list_run_deadlines().items() if at <= self._now]
+        self._apply(late, StopRequested(reason=one_off.describe_overdue(self._rules.max_run_s)))
         if due := one_off.find_due(change, self._members):
             self._run_again()
             self._start_anew(due)
@@ -651,6 +672,9 @@ class _Decision:
                     self._members[name] = one_off.restore(self._members[name], self._now)
                 else:
                     self._apply([name], StartRequested(reason=rolling.CHANGED))
+
+    def _list_run_deadlines(self) -> dict[str, float]:
+        return one_off.list_deadlines(self._members, self._rules.max_run_s) if self._group.has_time_limit else {}
 
     def _start_successor(self, name: str, reason: str) -> None:
         """Start a process that takes the place of a member as soon as it serves."""
@@ -728,7 +752,7 @@ class _Decision:
         change, by_hand = self._group.trial, name in self._group.rollout.under_way
         verdict = successors.judged(successor, member, change, goal=self._goal_of(name), by_hand=by_hand)
         # Without a trial or an operator, there is nothing that could fail. So both processes serve on.
-        may_fail = by_hand or (change.is_open and name in change.left())
+        may_fail = by_hand or self._is_for_change(name)
         if may_fail and verdict.fate in {Fate.WAITS, Fate.TAKES_OVER} and beside(name) in self._refused:
             verdict = Verdict(fate=Fate.FAILED, reason=self._refused[beside(name)])
         match verdict.fate:
@@ -741,7 +765,7 @@ class _Decision:
             case Fate.NOT_NEEDED:
                 self._stop_beside(name, verdict.reason)
             case Fate.FAILED:
-                if change.is_open and name in change.left():
+                if self._is_for_change(name):
                     self._use_trial(trial.fail(change, name, verdict.reason))
                 if by_hand:
                     what = "" if beside(name) in self._refused else " did not serve after its restart"
@@ -759,7 +783,7 @@ class _Decision:
         former, successor = self._members[name], self._beside[name]
         self._members[name] = replace(successor, member_id=name)
         self._beside[name] = replace(former, member_id=beside(name))
-        if self._group.trial.is_open and name in self._group.trial.left():
+        if self._is_for_change(name):
             self._use_trial(trial.take(self._group.trial, [name], self._now, is_proven=True))
         if beside(name) not in self._confirmed:
             self._await_offers([name])
@@ -776,7 +800,7 @@ class _Decision:
     def _note_settling(self) -> None:
         change = self._group.trial
         if self._rules.is_one_off:
-            at = min(one_off.list_deadlines(change, self._members, self._rules.max_run_s).values(), default=None)
+            at = min(self._list_run_deadlines().values(), default=None)
         else:
             at = trial.find_settle_time(change, self._members, self._beside, self._rules.settle_s)
             # After the settling time, only the balancers' answer is missing.

@@ -30,10 +30,14 @@ def _is_free(member: Member | None, goal: str) -> bool:
     return member is None or member.state not in LIVE or (member.wanted and member.fingerprint == goal)
 
 
-def list_deadlines(change: Trial, members: Mapping[str, Member], limit_s: float) -> dict[str, float]:
-    """Return when each run that holds up the change has taken too long."""
-    if not change.is_open or change.is_proven:
-        return {}
+def has_time_limit(change: Trial, members: Mapping[str, Member], *, had_one: bool) -> bool:
+    """Return whether runs have a time limit. They keep it when their change is given up, as the next one waits."""
+    is_awaited = change.is_open and not change.is_proven
+    return is_awaited or (had_one and any(each.state in LIVE for each in members.values()))
+
+
+def list_deadlines(members: Mapping[str, Member], limit_s: float) -> dict[str, float]:
+    """Return when each run has taken too long."""
     return {name: each.since + limit_s for name, each in members.items() if each.wanted and each.state in LIVE}
 
 
@@ -46,7 +50,7 @@ def judge(change: Trial, members: Mapping[str, Member]) -> Trial:
     """Return the trial after a check of its runs."""
     if change.former is None:
         return change if change.is_proven else replace(change, is_proven=have_completed(change.goal, members))
-    for name, since in change.attempts.items():
+    for name, since in () if change.is_proven or change.stopped else change.taken.items():
         member = members.get(name)
         if member is None or member.completed or member.state in LIVE:
             continue

@@ -45,7 +45,7 @@ def judged(successor: Member, member: Member, change: Trial, *, goal: str, by_ha
         return Verdict(fate=Fate.NOT_NEEDED, reason="the member stops")
     if successor.fingerprint not in {"", goal} or (member.fingerprint == goal and not by_hand):
         return Verdict(fate=Fate.NOT_NEEDED, reason="the configuration changed again")
-    is_on_trial = change.is_open and own_name(successor.member_id) in change.left()
+    is_on_trial = change.is_open and not by_hand and own_name(successor.member_id) in change.left()
     failure = trial.find_failure(successor)
     if failure and (is_on_trial or by_hand):
         return Verdict(fate=Fate.FAILED, reason=f"{failure}{_HINT if _CLASH.search(failure) else ''}")

@@ -34,8 +34,8 @@ def order_steps(
         replaced: those of them whose members get other processes.
         conflicts: the members that stop early.
     """
-    graph = {name: [other for other, _ in agent.depends_on if other in agents] for name, agent in agents.items()}
-    urgent = _with_dependencies(graph, [name for name, risk in risks.items() if risk is Risk.ONE_OFF])
+    graph = build_graph(agents)
+    urgent = add_dependencies(graph, [name for name, risk in risks.items() if risk is Risk.ONE_OFF])
     proofs = [
         ChangeStep(
             kind=StepKind.RUN if risks[names[0]] is Risk.ONE_OFF else StepKind.PROVE,
@@ -48,7 +48,13 @@ def order_steps(
     return (*proofs, *(ChangeStep(kind=StepKind.REPLACE, agents=names) for names in replacements))
 
 
-def _with_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[str]:
+def build_graph(agents: Mapping[str, AgentSpec]) -> dict[str, list[str]]:
+    """Return the dependencies of each agent among these agents."""
+    return {name: [other for other, _ in agent.depends_on if other in agents] for name, agent in agents.items()}
+
+
+def add_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[str]:
+    """Return some agents with all that they depend on, also through others."""
     found, left = set(names), list(names)
     while left:
         new = set(graph[left.pop()]) - found

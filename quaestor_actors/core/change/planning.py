@@ -14,7 +14,7 @@ from quaestor_actors.core.change import interim
 from quaestor_actors.core.change.conflicts import Conflict, find_conflicts, has_same_program
 from quaestor_actors.core.change.order import Risk, order_steps
 from quaestor_actors.core.operator import plan, scaling
-from quaestor_actors.core.operator.change import Change, ChangeStep, StepKind, describe_steps
+from quaestor_actors.core.operator.change import Canary, Change, ChangeStep, StepKind, describe_steps
 from quaestor_actors.core.operator.plan import Action, Plan
 from quaestor_actors.core.probe import ProbeKind, can_tell_apart
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
@@ -22,6 +22,7 @@ from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 TWO_PROCESSES: Final = "two processes run for a moment"
 NOT_UNDONE: Final = "a rollback does not undo what it has done"
 _NOT_RUN: Final = f"it does not run; {NOT_UNDONE}"
+_ON_ONE_PORT: Final = f"{TWO_PROCESSES} on one port, so clients reach the new one before its health check"
 _DIGITS: Final = 10
 
 
@@ -55,7 +56,7 @@ def plan_change(
     members: Mapping[str, RunningMember],
     *,
     goes_back: bool = False,
-    is_canary: bool = False,
+    canary: Canary | None = None,
 ) -> Planned:
     """Return how a running cluster changes to a specification, or why it refuses.
 
@@ -64,8 +65,8 @@ def plan_change(
         change: the change that brings it; None: it is good.
         new: the next specification.
         members: those of this host, by name.
-        goes_back: the new one comes from the history.
-        is_canary: only some members get it.
+        goes_back: the new one was good before, so its one-off steps do not run again.
+        canary: how many members get it; None: all.
     """
     new = plan.in_former_order(present, new)
     is_same, present = new in (present, scaling.unscale(present)), _place(present, members)
@@ -74,12 +75,20 @@ def plan_change(
         return Planned(plan=direct)
     if is_same and not (change is not None and change.failure):
         steps = () if change is None else change.steps
-        if is_canary and any(step.released for step in steps):
+        if canary is not None and any(step.released for step in steps):
             return Planned(plan=Plan(refusal="this change cannot have a canary, because it has to stop members early"))
+        if change is not None and change.canary is not None and canary not in {None, change.canary}:
+            detail = f"members of each agent: {change.canary} -> {canary}"
+            direct = Plan(actions=(*direct.actions, Action(subject="canary", verb="change", detail=detail)))
         return Planned(plan=_add_digest(direct, present, new), steps=steps)
     old = present if change is None or change.former is None else _place(change.former, members)
     undone = () if old is present else direct.actions
-    return plan_steps(old, new, members, from_trial=undone, goes_back=goes_back, is_canary=is_canary)
+    if change is not None and change.canary is None and not change.failure:
+        # The change goes on while an operator reads the plan, so any of its members may have it by then.
+        moving = {name for step in change.steps for name in step.agents}
+        names = (name for agent in present.agents if agent.agent_type in moving for name in agent.members)
+        members = {**members, **{name: replace(members.get(name, RunningMember()), is_changed=True) for name in names}}
+    return plan_steps(old, new, members, from_trial=undone, goes_back=goes_back, is_canary=canary is not None)
 
 
 def plan_steps(
@@ -102,17 +111,17 @@ def plan_steps(
     return Planned(plan=_add_digest(found, old, new), steps=planner.steps)
 
 
-def plan_return(running: ClusterSpec, good: ClusterSpec) -> Plan:
-    """Return what happens, all at once, when a change fails or is aborted."""
-    one_offs = running.one_off_steps | good.one_off_steps
-    return Plan(
-        actions=tuple(
-            replace(each, verb="change", effect=_NOT_RUN)
-            if each.verb == "replace" and _agent_of(each.subject) in one_offs
-            else each
-            for each in plan.diff(running, good).actions
-        )
+def plan_return(running: ClusterSpec, failed: ClusterSpec, good: ClusterSpec) -> Plan:
+    """Return what happens, all at once, when a change fails or is aborted; `running` is what has run meanwhile."""
+    one_offs = failed.one_off_steps | good.one_off_steps
+    processes = (
+        replace(each, verb="change", effect=_NOT_RUN)
+        if each.verb == "replace" and _agent_of(each.subject) in one_offs
+        else each
+        for each in plan.diff(running, good).actions
+        if each.verb != "change"
     )
+    return Plan(actions=(*processes, *(each for each in plan.diff(failed, good).actions if each.verb == "change")))
 
 
 def _place(spec: ClusterSpec, members: Mapping[str, RunningMember]) -> ClusterSpec:
@@ -180,7 +189,7 @@ class _Planner:
 
     def _replaces(self, agent: AgentSpec) -> bool:
         old = self._before.get(agent.agent_type)
-        if old is None:
+        if old is None or old == agent:
             return False
         count = min(old.process_count, agent.process_count)
         before, after = ((each.ports[:count], each.floating is None, not each.step_digest) for each in (old, agent))
@@ -290,7 +299,10 @@ class _Planner:
         if member.has_completed:
             return action
         if not (why := self._explain_gap(action.subject) if name in self._before else explain_no_successor(agent)):
-            return replace(action, effect=TWO_PROCESSES)
+            is_shared = (
+                member.shares_port and member.port == launch_spec(agent, int(action.subject.rpartition("/")[2])).port
+            )
+            return replace(action, effect=_ON_ONE_PORT if is_shared else TWO_PROCESSES)
         is_only = agent.process_count <= agent.recycling.max_unavailable
         effect = f"stops first, because {why}{'; no member serves meanwhile' if is_only else ''}"
         conflict = self._released.get(action.subject)

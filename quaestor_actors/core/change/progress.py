@@ -6,12 +6,14 @@ reports. Only the launcher commits a change, after it has written the verdict to
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
 from quaestor_actors.core.agent.trial import Stage
+from quaestor_actors.core.hosts.selector import named
 from quaestor_actors.core.operator.change import Change, ChangeStep, StepKind, Verdict, describe_steps
+from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.core.tree.cluster_agents import AgentReport, ClusterAgents
 
 
@@ -26,6 +28,8 @@ class Progress:
     """Of the agents in those steps."""
     released: frozenset[str] = frozenset()
     """The members that those steps have stopped."""
+    awaited: tuple[str, ...] = ()
+    """One-off steps of an earlier change that have to end before the first step begins."""
     is_finished: bool = False
     verdict: Verdict | None = None
 
@@ -37,6 +41,8 @@ class Progress:
     @property
     def step(self) -> str:
         """The step under way, for people; empty: there is none."""
+        if self.awaited:
+            return f"waiting for the previous run of {named(self.awaited)}"
         if not self.begun or self.verdict is not None or self.failure:
             return ""
         titles = describe_steps(self.change.steps)
@@ -49,15 +55,17 @@ class Progress:
         return self.stages.get(agent, Stage.WAIT)
 
 
-def follow(before: Progress | None, change: Change | None) -> Progress | None:
+def follow(before: Progress | None, change: Change | None, *, awaited: tuple[str, ...]) -> Progress | None:
     """Return the progress of the change that the launcher has sent, which may be the present one."""
     if change is None:
         return None
-    if before is None or before.change.number != change.number:
+    if awaited:
+        return Progress(change=change, awaited=awaited)
+    if before is None or before.change.number != change.number or before.awaited:
         return _begin_next(Progress(change=change))
     if before.change.canary == change.canary or before.failure:
         return replace(before, change=change)
-    # Reports from before tell nothing about the new number of members: see `AgentReport.is_limited`.
+    # Reports from before tell nothing about the new number of members: see `AgentReport.most`.
     replacing = (at for at, step in enumerate(change.steps) if step.kind is StepKind.REPLACE)
     first = min(next(replacing, len(change.steps)), before.begun - 1)
     stages = {name: min(stage, Stage.PROVE) for name, stage in before.stages.items()}
@@ -78,38 +86,42 @@ def _stage_of(step: ChangeStep) -> Stage:
     return Stage.REPLACE if step.kind is StepKind.REPLACE else Stage.PROVE
 
 
-def advance(progress: Progress, cluster: ClusterAgents, agents: Iterable[str]) -> Progress:
+def advance(
+    progress: Progress, cluster: ClusterAgents, agents: Iterable[AgentSpec], unplaced: Container[str]
+) -> Progress:
     """Return the progress after new reports.
 
     Args:
         progress: so far.
         cluster: the last reports.
         agents: those that keep members.
+        unplaced: floating agents that are about to get members on this host.
     """
     change = progress.change
-    if progress.failure:
+    if progress.failure or progress.awaited:
         return progress
-    reports = {name: cluster.agents[name].report for name in agents}
-    current = {name: each for name, each in reports.items() if each.change == change.number}
+    mosts = {each.agent_type: None if change.canary is None else change.canary.members_of(each) for each in agents}
+    reports = ((name, cluster.agents[name].report) for name in mosts if name not in unplaced)
+    current = {name: each for name, each in reports if (each.change, each.most) == (change.number, mosts[name])}
     failure = next((each.change_stopped for each in current.values() if each.change_stopped), "")
     while not failure and not progress.is_finished:
         step = change.steps[progress.begun - 1]
-        unfinished = [name for name in step.agents if not _has_finished(current.get(name), _stage_of(step), change)]
+        unfinished = [name for name in step.agents if not _has_finished(current.get(name), _stage_of(step))]
         if unfinished:
             failure = next(_find_obstacles(cluster, (name for name in unfinished if name in current)), "")
             break
         progress = _begin_next(progress)
     if failure:
         return replace(progress, verdict=Verdict(number=change.number, fault=failure))
-    awaited = reports if change.former is None else progress.stages
-    if not progress.is_finished or not all(_has_finished(current.get(n), Stage.REPLACE, change) for n in awaited):
+    awaited = mosts if change.former is None else progress.stages
+    if not progress.is_finished or not all(_has_finished(current.get(n), Stage.REPLACE) for n in awaited):
         return progress
     verdict = Verdict(number=change.number, is_canary=change.canary is not None)
     return progress if verdict == progress.verdict else replace(progress, verdict=verdict)
 
 
-def _has_finished(report: AgentReport | None, stage: Stage, change: Change) -> bool:
-    return report is not None and report.finished >= stage and report.is_limited == (change.canary is not None)
+def _has_finished(report: AgentReport | None, stage: Stage) -> bool:
+    return report is not None and report.finished >= stage
 
 
 def _find_obstacles(cluster: ClusterAgents, names: Iterable[str]) -> Iterator[str]:

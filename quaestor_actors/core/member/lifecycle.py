@@ -639,6 +639,9 @@ def _exited(member: Member, fact: ProcessExited, now: float, rules: MemberRules,
         reason = f"{reason}, and left {fact.left} running: it has to stay in the foreground"
         after, effects = _after_end(replace(member, state=MemberState.STARTING), reason, now, rules, draw)
         return after, (*effects, *_end_remains(member))
+    if rules.is_one_off and fact.code is None and not fact.normal and not was_asked and not member.foreign:
+        # Others wait for its result.
+        member = replace(member, planned=True, reason="the exit code of its last run was lost with its supervisor")
     return _after_end(member, reason, now, rules, draw, normal=fact.normal and not was_asked)
 
 

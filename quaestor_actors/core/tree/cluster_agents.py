@@ -41,8 +41,9 @@ class AgentReport:
     """Why that change has stopped; empty: it has not."""
     finished: Stage = Stage.WAIT
     """The last stage of that change that the agent has finished."""
-    is_limited: bool = False
-    """Whether that is with canaries alone."""
+    most: int | None = None
+    """The number of canaries with which it has; None: with all members."""
+    is_one_off: bool = False
     has_processes: bool | None = None
     """Whether any member has a process, or gets the next one by itself; None: not known yet."""
     at_rest: str = ""
@@ -192,11 +193,12 @@ def _replacement_fields(group: Group, *, is_one_off: bool) -> dict[str, Any]:
         "change": change.number,
         "change_stopped": change.stopped,
         "finished": finished,
-        "is_limited": change.most is not None,
+        "most": change.most,
         "has_processes": any(each.state in LIVE or each.state is MemberState.BACKING_OFF for each in group.everyone),
         "affected": change.affected,
         "changed": sum(map(change.is_had_by, group.members.values())),
-        "settles_at": group.settles_at,
+        "settles_at": None if is_one_off else group.settles_at,
+        "is_one_off": is_one_off,
     }
 
 

@@ -39,6 +39,8 @@ class Wish:
     canary: Canary | None = None
     is_rollback: bool = False
     """It comes from the history, and not from the files."""
+    was_good: bool = False
+    """It has passed its trial once, so its one-off steps have completed."""
 
 
 def _out_of_force(past: Past) -> Entry | None:
@@ -271,13 +273,6 @@ class Changes:
 
     # Changes
 
-    def configuration(self, number: int) -> Configuration | None:
-        """Return a configuration of the history; None, and tell the user, if there is none of this number."""
-        if (entry := self._read().entry(number)) is None:
-            self._say(f"the history has no configuration {number}")
-            return None
-        return entry.configuration
-
     def earlier(self, number: int) -> Entry | None:
         """Return the entry of a number, or for 0 the last good one before the one in force; None: there is none."""
         past = self._read()
@@ -360,7 +355,8 @@ class Changes:
         if spec.origin is None:
             return
         previous, before = self._entry, self._aside or self._entry
-        aside = before if wish.is_rollback and before is not None else None
+        is_set_aside = wish.is_rollback and before is not None and not before.configuration.is_like(spec.origin)
+        aside = before if is_set_aside else None
         self._entry = self._history.add(
             spec.origin,
             by=wish.by,

@@ -35,7 +35,7 @@ from quaestor_actors.core.member.state import UP
 from quaestor_actors.core.operator import plan, scaling
 from quaestor_actors.core.operator.change import canary_of, edit_former
 from quaestor_actors.core.operator.confirmation import find_difference
-from quaestor_actors.core.operator.history import SAVED
+from quaestor_actors.core.operator.history import SAVED, Entry, Result
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.serving import ports as machine_ports
@@ -63,6 +63,10 @@ class DeployOutputs:
     reloading: Callable[[], None]
     """Called when a reading begins that the root's `Reloaded`, or `unchanged`, ends."""
     unchanged: Callable[[], None]
+
+
+def _wish_to_go_back(entry: Entry, by: str) -> Wish:
+    return Wish(by=by, how=f"rollback to {entry.number}", is_rollback=True, was_good=entry.result is Result.GOOD)
 
 
 class Deploys:
@@ -177,10 +181,11 @@ class Deploys:
                 wish = Wish(by=message.by or user_name(), how="apply", canary=message.canary)
                 self.read("asked to read the configuration again", wish)
             case Step.ROLL_BACK:
-                if (former := self.changes.configuration(message.entry)) is not None:
-                    how = f"rollback to {message.entry}"
-                    wish = Wish(by=message.by, how=how, canary=message.canary, is_rollback=True)
-                    self.read(f"asked to go back to configuration {message.entry}", wish, former)
+                if (entry := self.changes.earlier(message.entry)) is None:
+                    self._out.say(f"the history has no configuration {message.entry}")
+                else:
+                    wish = replace(_wish_to_go_back(entry, message.by), canary=message.canary)
+                    self.read(f"asked to go back to configuration {entry.number}", wish, entry.configuration)
             case Step.PROMOTE | Step.ABORT if message.entry not in {0, self._number}:
                 meant = f"it is for configuration {message.entry}, and the last one is {self._number}"
                 self._out.say(f"{message.step.value} by {message.by} is refused: {meant}")
@@ -203,8 +208,7 @@ class Deploys:
                 )
                 self._answer(wanted, refusal=f"it has no {which}")
                 return
-            wish = Wish(by=request.by, how=f"rollback to {entry.number}", is_rollback=True)
-            former = entry.configuration
+            wish, former = _wish_to_go_back(entry, request.by), entry.configuration
         try:
             self._asked.begin(wanted, wish, former)
         except OperationError as error:
@@ -266,8 +270,7 @@ class Deploys:
     def _plan(self, spec: ClusterSpec, wish: Wish) -> Planned:
         members = describe_members(self._members.values(), self._done, spec, self._ports)
         change = self.changes.choose_way_back(serves=self._serves)
-        is_canary = wish.canary is not None
-        return plan_change(self.spec, change, spec, members, goes_back=wish.is_rollback, is_canary=is_canary)
+        return plan_change(self.spec, change, spec, members, goes_back=wish.was_good, canary=wish.canary)
 
     def _use_read(self, spec: ClusterSpec, wish: Wish, planned: Planned | None = None) -> None:
         """Use a new specification, unless the cluster refuses it, or it has to wait for an operator."""
@@ -298,7 +301,7 @@ class Deploys:
         if self.changes.differs not in {"", differed}:
             self._out.say(self.changes.differs)
         if back is not None:
-            found = plan_return(self.running, back)
+            found = plan_return(self.running, self.spec, back)
             self._use(back)
             self._send(found)
         elif self.changes.change != before:
