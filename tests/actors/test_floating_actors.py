@@ -234,3 +234,9 @@ def test__actor_that_keeps_crashing__its_lease_ends_and_the_first_that_works_has
     tree.pass_time(30.0)
     check(tree)
     assert leases()
+
+
+def test__floating_members__are_neither_to_add_nor_to_remove(begin: Start) -> None:
+    """`apply` waits for such members, and the configuration does not say which ones run here."""
+    shown = begin().status()
+    assert (len(shown.members), shown.to_add, shown.to_remove) == (3, (), ())

@@ -214,7 +214,12 @@ class RootView:
             pid=os.getpid(),
             restarts=self._root.identity.incarnation - 1,
         )
-        wanted = {name: agent for agent in self._plans.changes.wanted.agents for name in agent.members}
+        # The configuration does not say which floating members run here, so all their numbers count.
+        wanted = {
+            f"{agent.agent_type}/{number}": agent
+            for agent in self._plans.changes.wanted.agents
+            for number in range(1, agent.process_count + 1)
+        }
         expected = (name for name, agent in wanted.items() if agent.floating is None and not agent.is_builtin_balancer)
         return TreeView(
             cluster=self._root.identity.cluster,
