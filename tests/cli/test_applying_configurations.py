@@ -15,7 +15,7 @@ from support.command_line import quaestor
 from support.commanded_tree import CommandedTree, commanded_tree
 
 from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest
+from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest, ScaleRequest
 from quaestor_actors.cli.asking.configuration import read_cluster
 from quaestor_actors.core.operator.history import SAVED
 
@@ -136,6 +136,16 @@ def test__apply__file_is_saved_without_a_terminal__is_refused(third_member: Comm
     answer = quaestor("apply", "--yes")
     assert (answer.code, answer.out.split(":")[0], len(third_member.tree.states)) == (5, "start    Worker/3", 2)
     assert "the plan has changed: " in answer.err
+
+
+def test__apply_yes__cluster_changes_after_the_plan__shows_and_runs_the_next_one(third_member: CommandedTree) -> None:
+    def scale() -> None:
+        third_member.tree.send(third_member.tree.root, ScaleRequest(request_id="", agent="Worker", count=1))
+        third_member.tree.pass_time(1.0)
+
+    third_member.happens = [lambda: None, lambda: None, scale]
+    answer = quaestor("apply", "--yes")
+    assert (answer.code, "start    Worker/2: " in answer.out, len(third_member.tree.states)) == (0, True, 3)
 
 
 def test__apply__file_breaks_while_it_asks__exits_2_with_the_place(

@@ -35,3 +35,10 @@ def test__nohup__sighup_stays_ignored() -> None:
         signal.raise_signal(signal.SIGHUP)
         assert signals.read() == set()
     assert signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
+
+
+def test__sighup_during_the_start__has_waited_for_the_pipe() -> None:
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
+    signal.raise_signal(signal.SIGHUP)
+    with SignalPipe() as signals:
+        assert signals.read() == {signal.SIGHUP}

@@ -9,10 +9,10 @@ from dataclasses import replace
 from quaestor_actors.actors.agent.member_processes import MemberProcesses
 from quaestor_actors.actors.agent.member_remains import PATIENCE_S, MemberRemains
 from quaestor_actors.actors.agent.specifications import Specifications
-from quaestor_actors.core.agent import floating_step
-from quaestor_actors.core.agent.floating_step import FloatingStep
 from quaestor_actors.core.agent.launch import fingerprints, launch_spec
 from quaestor_actors.core.agent.state import Event, Group, MemberFact
+from quaestor_actors.core.hosts import floating_step
+from quaestor_actors.core.hosts.floating_step import FloatingStep
 from quaestor_actors.core.member.state import EndRemains, Fact, Spawn, SpawnFailed, StartDeferred, own_name
 from quaestor_actors.core.spec import AgentSpec
 

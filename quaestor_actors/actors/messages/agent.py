@@ -147,7 +147,7 @@ class AgentChanged:
     """Of a floating job: the record that the store should have."""
     step_request: StepRequest | None = None
     step_result: StepResult | None = None
-    """These two of a floating one-off step, as in `core.agent.floating_step`."""
+    """These two of a floating one-off step, as in `core.hosts.floating_step`."""
 
 
 def events_of(message: CommandMembers) -> tuple[Event, ...]:

@@ -18,10 +18,14 @@ from quaestor_actors.cli.drawing.plan import list_steps, located, unchanged, und
 from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.goals.following import follow
 from quaestor_actors.cli.goals.outcome import Change
+from quaestor_actors.core.operator.confirmation import is_same_configuration
 from quaestor_actors.core.operator.plan import Plan, summed_up
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 
 TIMEOUT_S = 300.0
+
+_UNASKED_PLANS = 3
+"""How many further plans for the same configuration `--yes` confirms."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,16 +93,20 @@ def _show(this: Round, plans: Mapping[str, Plan], file: str) -> None:
 
 def _begin(this: Round, host: str, plan: Plan, options: Options, file: str = "") -> Change:
     """Have one host begin the confirmed change. On a terminal, a changed plan is shown and confirmed anew."""
+    unasked = _UNASKED_PLANS if options.yes else 0
     while True:
         try:
             return change_host(this, host, plan, options.verb)
         except OutdatedPlanError as error:
-            if options.digest or not sys.stdin.isatty():
+            # The file watch may have begun these very files, or given them up, since the plan was made.
+            unasked = unasked - 1 if is_same_configuration(plan, error.plans[host]) else -1
+            if options.digest or (unasked < 0 and not sys.stdin.isatty()):
                 raise _refuse(error) from error
             click.echo(f"quaestor: {error}", err=True)
             plan = error.plans[host]
         _show(this, {host: plan}, file)
-        confirm()
+        if unasked < 0:
+            confirm()
 
 
 def _refuse(error: OutdatedPlanError) -> ConflictError:

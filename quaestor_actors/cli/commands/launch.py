@@ -58,23 +58,25 @@ detach_option = click.option(
 
 def _launch(read: Callable[..., Reading], directory: Path | None, log_format: LogFormat, *, detach: bool) -> int:
     console = console_of(log_format, without_blocking(sys.stderr))
-    if log_format is LogFormat.CONSOLE:
-        return _run(read, directory, console, log_format, detach=detach)
-    take_over_stderr(sys.stderr)
+    if log_format is not LogFormat.CONSOLE:
+        take_over_stderr(sys.stderr)
+    # It asks for the files to be read again, and waits until the launcher takes signals.
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, () if detach else {signal.SIGHUP})
     try:
         return _run(read, directory, console, log_format, detach=detach)
     except QuaestorError as error:
+        if log_format is LogFormat.CONSOLE:
+            raise
         console(News(text=str(error), level=logging.ERROR))
         return exit_code(error)
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
 def _run(
     read: Callable[..., Reading], directory: Path | None, console: Console, log_format: LogFormat, *, detach: bool
 ) -> int:
     require_system_calls()
-    if not detach and signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
-        # It asks for the files to be read, which this does anyway. Unlike SIG_IGN, a handler does not pass to members.
-        signal.signal(signal.SIGHUP, lambda *_: None)
     # The garbage collector would look at hundreds of new modules again and again, in this process and in the reader.
     gc.disable()
     # At the start, missing programs may still come, like a disk at boot. A later change that needs them is refused.

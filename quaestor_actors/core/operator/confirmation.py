@@ -27,6 +27,11 @@ def split_digest(digest: str) -> list[str]:
     return digest.split(".")
 
 
+def is_same_configuration(plan: Plan, other: Plan) -> bool:
+    """Return whether two plans lead to the same files, secrets and release, as far as their hosts can tell."""
+    return bool(plan.digest) and plan.digest.partition("-")[0] == other.digest.partition("-")[0]
+
+
 def find_difference(plan: Plan, confirmed: str) -> str:
     """Return why a digest does not confirm a plan, for people; empty: it does.
 

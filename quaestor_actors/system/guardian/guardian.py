@@ -435,17 +435,17 @@ class Guardian:
         self._files.add(refused_configuration.NAME, reason.encode(errors="replace"))
 
     def _handle_signals(self, numbers: set[signal.Signals], tree: ActorTree) -> None:
-        if signal.SIGHUP in numbers and not self._terminal.is_closed():
-            self._deploys.read("SIGHUP", Wish(by=user_name(), how="SIGHUP"))
         if (stop := self._take_signals(numbers)) is not None:
             tree.send(stop)
 
     def _take_signals(self, numbers: set[signal.Signals]) -> Stop | None:
-        """Begin to stop if a signal asks for it; return the message for the root."""
+        """Begin to read the files or to stop, if a signal asks for it; return the message for the root."""
         reap_orphans()
         asked = numbers & STOP_SIGNALS
         if signal.SIGHUP in numbers and self._terminal.is_closed():
             asked = asked | {signal.SIGHUP}
+        elif signal.SIGHUP in numbers:
+            self._deploys.read("SIGHUP", Wish(by=user_name(), how="SIGHUP"))
         if not asked:
             return None
         name, again, self._had_signal = min(asked).name, self._had_signal, True

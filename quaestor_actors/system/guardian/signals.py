@@ -37,6 +37,7 @@ class SignalPipe:
             if signal.getsignal(number) is not signal.SIG_IGN:
                 self._former_handlers[number] = signal.signal(number, _do_nothing)
         self._is_on = True
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED)
         return self
 
     def __exit__(self, *_: object) -> None:
