@@ -24,6 +24,7 @@ from support.drawn_configurations import (
     AnyEdit,
     Draft,
     Edit,
+    MovePorts,
     NewCode,
     Rename,
     SwapPorts,
@@ -310,6 +311,21 @@ FOUND: dict[str, tuple[list[AnyEdit], list[dict[str, Any]]]] = {
     "a_new_supervisor_stops_a_member_whose_port_another_one_needs": (
         [Edit("Web", {"never_runs_twice": True, **FIXED}), Edit("Mail", {"is_present": True})],
         [release(SwapPorts("Web", "Mail"), kill=("root", 3))],
+    ),
+    "a_migration_whose_result_is_lost_at_the_start_runs_again": (
+        [MIGRATION],
+        [release(then=[(REST, ("kill", MACHINE)), (0.25, ("kill", "agents"))])],
+    ),
+    "after_a_reboot_a_canary_takes_no_port_of_a_member_that_starts": (
+        [Edit("Web", {"count": 2, **FIXED})],
+        [release(MovePorts(1), way="canary", then=[(REST, ("kill", MACHINE))])],
+    ),
+    "a_launch_with_other_files_takes_over_from_a_canary": (
+        [Edit("Web", {"count": 2, **FIXED})],
+        [
+            release(MovePorts(10), way="canary"),
+            release(NewCode(("Web",)), way="save", then=[(0.0, ("kill", LAUNCHER))]),
+        ],
     ),
     "a_member_that_returns_has_a_new_number": (
         [Edit("Web", {"count": 2})],

@@ -134,7 +134,7 @@ class Judge:
         agents = [draft.agents[run.agent] for draft in drafts if run.agent in draft.agents]
         if others and (run.role not in SERVERS or (agents and all(each.never_runs_twice for each in agents))):
             self.object("it never runs twice", f"{run} starts beside {others}")
-        elif others and not self._is_announced(run.member, self._doubled) and run.agent not in self.restarted:
+        elif others and not self._may_be_doubled(run, others[0]):
             self.object("two processes run only where the plan said so", f"{run} starts beside {others}")
         if renamed and all(
             each.never_runs_twice for draft in drafts for each in draft.agents.values() if each.role == run.role
@@ -142,6 +142,15 @@ class Judge:
             self.object("it never runs twice", f"{run} starts beside {renamed}")
         if run.role == JOB:
             self._check_job(run)
+
+    def _may_be_doubled(self, run: Run, other: Run) -> bool:
+        if self._is_announced(run.member, self._doubled) or run.agent in self.restarted:
+            return True
+        # The way back has no plan. It follows the last good configuration, unless the other one never runs twice.
+        drafts = (each for each in map(self._draft, self.past.entries[-2:]) if _fits(each, other))
+        may_have_successor = any(not each.agents[run.agent].never_runs_twice for each in drafts)
+        goes_back = _fits(self._good, run) and not _fits(self._good, other)
+        return goes_back and may_have_successor and not self._good.agents[run.agent].never_runs_twice
 
     def _check_migrations(self, run: Run) -> None:
         drafts = [each for each in map(self._draft, self.past.entries) if _has(each, run)]

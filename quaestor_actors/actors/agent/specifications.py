@@ -75,6 +75,7 @@ class Specifications:
             reconfigured(plan.spec),
             change=plan.change,
             former=former if plan.former is None else fingerprints(plan.former),
+            former_ports={} if plan.former is None else reconfigured(plan.former).ports,
             stage=plan.stage,
             released=plan.released,
             stopped=plan.failure,

@@ -70,6 +70,7 @@ from quaestor_actors.core.hosts.grants import JobRecord, StepRequest, StepResult
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import (
     CHECKED,
+    LIVE,
     BecameIdle,
     DeregisterMember,
     Effect,
@@ -379,8 +380,8 @@ class AgentSupervisor(CarriedActor):
 
     def _unwatch(self, effect: StopProbe) -> None:
         member = self._group.find(effect.member_id)
-        if member is not None and member.process is None and member.incarnation == effect.incarnation:
-            # A foreign process goes on, and is no longer this member's.
+        if member is not None and member.state not in LIVE and member.incarnation == effect.incarnation:
+            # A foreign process goes on, and is no longer this member's. A live member's may have just been started.
             self._processes.let_go(effect.member_id)
         if self._prober is not None:
             self.send(self._prober.prober, UnwatchMember(member_id=effect.member_id, incarnation=effect.incarnation))

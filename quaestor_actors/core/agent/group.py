@@ -287,7 +287,9 @@ class _Decision:
         if event.change == self._group.trial.number:
             self._hand_over(released)
         change = trial.begin(self._group.trial, self._members, event.trial, self._now)
-        self._group = replace(self._group, trial=change, ports=event.ports, ends_first=False)
+        self._group = replace(
+            self._group, trial=change, ports=event.ports, former_ports=event.former_ports, ends_first=False
+        )
         has_new = self._configure(change.configured, added=event.added, gone=RELEASED if released else event.gone)
         self._apply(list(self._group.configured), RulesChanged())
         if self._group.phase in {Phase.STOPPING, Phase.DONE}:
@@ -549,7 +551,8 @@ class _Decision:
         change = self._group.trial
         if self._rules.is_one_off:
             return self._keep(self._group.configured, self._members)
-        blocked = ports.find_blocked(self._group.ports, self._everyone) if self._group.ports else frozenset[str]()
+        kept = {name: port for name, port in self._group.former_ports.items() if name not in change.taken}
+        blocked = ports.find_blocked(self._group.ports, self._everyone, kept) if self._group.ports else frozenset[str]()
         if change.former is not None:
             followed = frozenset(
                 name for name, other in self._beside.items() if other.wanted and self._is_for_change(name)

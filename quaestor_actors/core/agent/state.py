@@ -51,6 +51,8 @@ class Group:
     """The last change of the specification."""
     ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """The fixed port of each member in the newest specification."""
+    former_ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
+    """The same in the last good one, during a trial."""
     offers: Offers = field(default_factory=Offers)
     """The new processes that the balancers have still to offer."""
     ends_first: bool = False
@@ -137,6 +139,8 @@ class MembersReconfigured:
     """Why the change has stopped; empty: it has not."""
     ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
     """The fixed port of each member."""
+    former_ports: Mapping[str, int] = field(default_factory=lambda: MappingProxyType({}))
+    """The same in the last good specification."""
     most: int | None = None
     """How many members may take on the new specification; None: all."""
     has_new_check: bool = False

@@ -28,7 +28,7 @@ def find_conflicts(before: Mapping[str, AgentSpec], after: Mapping[str, AgentSpe
         for new, old in pair_renamed(added, removed)
         for member in old.members
     ]
-    return [*by_data, *_find_port_conflicts(_list_ports(before.values()), _list_ports(after.values()))]
+    return [*by_data, *_find_port_conflicts(list_ports(before.values()), list_ports(after.values()))]
 
 
 def pair_renamed(added: Iterable[AgentSpec], removed: Iterable[AgentSpec]) -> list[tuple[AgentSpec, AgentSpec]]:
@@ -52,7 +52,8 @@ def has_same_program(old: AgentSpec, new: AgentSpec) -> bool:
     return basename(old.executable or "") == basename(new.executable or "")
 
 
-def _list_ports(agents: Iterable[AgentSpec]) -> dict[str, int]:
+def list_ports(agents: Iterable[AgentSpec]) -> dict[str, int]:
+    """Return the fixed port of each member."""
     return {name: agent.ports[number - 1] for agent in agents if agent.ports for name, number in agent.members.items()}
 
 

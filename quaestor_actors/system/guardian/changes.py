@@ -14,7 +14,8 @@ from quaestor_actors.actors.messages.view import ConfigurationView
 from quaestor_actors.adapters.machine.user_name import user_name
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.history import NAME, History
-from quaestor_actors.core.change.planning import Planned, plan_steps
+from quaestor_actors.core.change.conflicts import list_ports
+from quaestor_actors.core.change.planning import Planned, RunningMember, plan_steps
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.hosts.selector import named
 from quaestor_actors.core.operator import plan, scaling
@@ -51,11 +52,12 @@ def _out_of_force(past: Past) -> Entry | None:
     return None if latest is past.in_force else latest
 
 
-def _plan_unseen(former: ClusterSpec | None, spec: ClusterSpec) -> Planned:
-    """Return the plan of a launcher that has heard nothing of its members yet."""
+def _plan_unseen(former: ClusterSpec | None, spec: ClusterSpec, unfinished: ClusterSpec | None = None) -> Planned:
+    """Return the plan of a launcher that has heard nothing of its members yet; they may run an unfinished change."""
     if former is None:
         return Planned(plan=plan.Plan())
-    return plan_steps(former, spec, {})
+    ports = {} if unfinished is None else list_ports(unfinished.agents)
+    return plan_steps(former, spec, {name: RunningMember(port=port) for name, port in ports.items()})
 
 
 def _describe(planned: Planned) -> tuple[str, ...]:
@@ -252,7 +254,8 @@ class Changes:
         if best is not None and good is not None and (is_trial or plan.diff(spec, good).refusal is None):
             self._good, self._good_entry = good, self._accepted(best)
         former = self._good if is_trial else None
-        planned = _plan_unseen(former, spec)
+        unfinished = read_former(in_force.configuration) if former is not None and in_force is not best else None
+        planned = _plan_unseen(former, spec, unfinished)
         wish = Wish(by=user_name(), how=LAUNCHED)
         self._add(spec, wish, former=former, actions=_describe(planned), steps=planned.steps)
         return spec
