@@ -327,6 +327,10 @@ FOUND: dict[str, tuple[list[AnyEdit], list[dict[str, Any]]]] = {
             release(NewCode(("Web",)), way="save", then=[(0.0, ("kill", LAUNCHER))]),
         ],
     ),
+    "a_change_ends_if_scale_adds_its_new_member": (
+        [],
+        [release(Edit("Web", {"count": 2}), then=[(0.25, ("scale", "Web", 2))])],
+    ),
     "a_member_that_returns_has_a_new_number": (
         [Edit("Web", {"count": 2})],
         [

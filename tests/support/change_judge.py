@@ -292,6 +292,10 @@ class Judge:
     def see_kill(self, victim: str) -> None:
         self.disturb()
         if victim == MACHINE:
+            # A reboot ends `scale`, so the change meets members that its plan did not know.
+            scaled = [each for name, each in self._good.agents.items() if self.counts[name] != {None}]
+            self._doubled |= {each.name for each in scaled}
+            self._gaps |= {each.name for each in scaled if each.may_stop_first}
             self.counts.clear()
             self._forget_untried_draft()
 

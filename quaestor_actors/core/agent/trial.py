@@ -235,6 +235,9 @@ def _is_open_attempt(trial: Trial, name: str, member: Member | None) -> bool:
     """Return whether a member that has taken on the new specification has still to prove it."""
     if member is None or member.completed or not member.wanted or name not in trial.taken:
         return False
+    if not trial.changes(name):
+        # `scale` has given it to the last good specification, too.
+        return False
     serves = member.state in UP and member.fingerprint == trial.goal.get(name)
     return not (serves and trial.is_proven)
 
