@@ -331,6 +331,10 @@ FOUND: dict[str, tuple[list[AnyEdit], list[dict[str, Any]]]] = {
         [],
         [release(Edit("Web", {"count": 2}), then=[(0.25, ("scale", "Web", 2))])],
     ),
+    "a_rolling_restart_that_overlaps_the_proof_ends": (
+        [MIGRATION],
+        [release(NewCode(("Migrate", "Web")), then=[(1.0, ("command", "restart_rolling", "Web"))])],
+    ),
     "a_member_that_returns_has_a_new_number": (
         [Edit("Web", {"count": 2})],
         [

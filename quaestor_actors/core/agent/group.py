@@ -870,7 +870,8 @@ class _Decision:
         is_proving = change.is_open and not change.is_proven
 
         def is_due(process: Member) -> bool:
-            is_settling = is_proving and self._now < process.since + self._rules.settle_s
+            is_ready = own_name(process.member_id) in self._ready
+            is_settling = is_proving and not is_ready and self._now < process.since + self._rules.settle_s
             return process.state is MemberState.SERVING and not is_settling
 
         # On a shared port, the balancers may still be connected to the previous process.
