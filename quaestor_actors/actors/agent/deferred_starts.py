@@ -9,23 +9,25 @@ from dataclasses import replace
 from quaestor_actors.actors.agent.member_processes import MemberProcesses
 from quaestor_actors.actors.agent.member_remains import PATIENCE_S, MemberRemains
 from quaestor_actors.actors.agent.specifications import Specifications
+from quaestor_actors.actors.outside import Ports
 from quaestor_actors.core.agent.launch import fingerprints, launch_spec
 from quaestor_actors.core.agent.state import Event, Group, MemberFact
 from quaestor_actors.core.hosts import floating_step
 from quaestor_actors.core.hosts.floating_step import FloatingStep
-from quaestor_actors.core.member.state import EndRemains, Fact, Spawn, SpawnFailed, StartDeferred, own_name
+from quaestor_actors.core.member.state import EndRemains, Fact, PortHeld, Spawn, SpawnFailed, StartDeferred, own_name
 from quaestor_actors.core.spec import AgentSpec
 
 
 class DeferredStarts:
-    """The starts of one agent. Those of a floating one-off step wait for etcd; with `neverRunTwice`, for remains."""
+    """The starts of one agent. They may wait for a port, for the end of remains, or for another host."""
 
-    def __init__(self, specs: Specifications, processes: MemberProcesses, remains: MemberRemains) -> None:
+    def __init__(self, specs: Specifications, processes: MemberProcesses, remains: MemberRemains, ports: Ports) -> None:
         """Take the other parts of the supervisor."""
         self._specs = specs
         self._processes = processes
         self._remains = remains
-        self._waiting: dict[Spawn, StartDeferred] = {}
+        self._ports = ports
+        self._waiting: dict[Spawn, StartDeferred | PortHeld] = {}
         self.step = FloatingStep()
 
     @property
@@ -39,9 +41,15 @@ class DeferredStarts:
         if fact is None and self._specs.plan.spec.step_digest:
             fact = self._take_turn(effect, spec)
             spec = spec if self.step.token is None else replace(spec, numbers=(1,), tokens=(self.step.token,))
-        if isinstance(fact, StartDeferred):
+        fact = fact or self._processes.spawn(effect, spec, group.everyone if spec.ports else ())
+        if isinstance(fact, StartDeferred | PortHeld):
             self._waiting[effect] = fact
-        return fact or self._processes.spawn(effect, spec, group.everyone if spec.ports else ())
+        return fact
+
+    @property
+    def awaits_port(self) -> bool:
+        """Whether `resume` is due from time to time, because nothing reports a port that has become free."""
+        return any(isinstance(each, PortHeld) for each in self._waiting.values())
 
     def end_remains(self, effect: EndRemains) -> None:
         """End what a stopped member has left. With `neverRunTwice` that is worth a search of its own, at once."""
@@ -92,15 +100,22 @@ class DeferredStarts:
             if not self._is_due(effect, group):
                 failed = SpawnFailed(incarnation=effect.incarnation, reason=f"not started while it {before.reason}")
                 facts.append(MemberFact(member_id=effect.member_id, fact=failed))
+            elif isinstance(before, PortHeld) and self._is_taken(effect, group, before.port):
+                self._waiting[effect] = before
             elif (found := start(effect)).fact != before:
                 facts.append(found)
         if not facts:
             self.step = floating_step.settle(self.step, self._specs.plan.turn, group.members.get(self._step_member))
         return facts
 
+    def _is_taken(self, effect: Spawn, group: Group, port: int) -> bool:
+        return self._ports.is_taken(self._specs.to_start(effect.member_id, group).host_name, port)
+
     def _is_due(self, effect: Spawn, group: Group) -> bool:
         """Return whether a member still waits for this start, and no other specification has come meanwhile."""
         member = group.find(effect.member_id)
         if member is None or not member.is_deferred or member.incarnation != effect.incarnation:
             return False
-        return member.fingerprint == fingerprints(self._specs.to_start(effect.member_id, group)).get(effect.member_id)
+        return member.fingerprint == fingerprints(self._specs.to_start(effect.member_id, group)).get(
+            own_name(effect.member_id)
+        )

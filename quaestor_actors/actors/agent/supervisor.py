@@ -80,11 +80,9 @@ from quaestor_actors.core.member.state import (
     Kill,
     Member,
     MemberState,
-    PortHeld,
     RegisterMember,
     Spawn,
     Spawned,
-    SpawnFailed,
     StartProbe,
     StopProbe,
     SwitchProcesses,
@@ -151,8 +149,6 @@ class AgentSupervisor(CarriedActor):
         self._job: JobRuns | None = None
         """None: the agent is a service."""
         self._ends: list[MemberEnd] = []
-        self._held: dict[Spawn, int] = {}
-        """The starts that wait for a port."""
         self._prober: ProberAt | None = None
         self._grant = 0
         """The number of the last grant that the group knows."""
@@ -208,9 +204,7 @@ class AgentSupervisor(CarriedActor):
         match key:
             case _ if key == ROUND:
                 self._look_at_members()
-            case _ if key == PORTS:
-                self._start_held()
-            case _ if key == member_remains.LOOK_KEY:
+            case _ if key in {PORTS, member_remains.LOOK_KEY}:
                 self._carry_out((), ())
             case _ if key == member_remains.WAKE_KEY:
                 self._remains.kill()
@@ -277,7 +271,7 @@ class AgentSupervisor(CarriedActor):
         )
         self._processes.control_plane = message.plan.control_plane
         self._remains = MemberRemains(self, tag=str(message.state_path), on_gone=lambda: self._carry_out((), ()))
-        self._deferred = DeferredStarts(self._specs, self._processes, self._remains)
+        self._deferred = DeferredStarts(self._specs, self._processes, self._remains, self.outside.ports)
         self._log_directory = message.log_directory
         self._follow_schedule()
         closed = self._look_at_gate()
@@ -490,6 +484,8 @@ class AgentSupervisor(CarriedActor):
         if facts := self._deferred.resume(self._group, self._start):
             self._apply(*facts)
             return
+        if self._deferred.awaits_port:
+            self.wake_at(PORTS, self.outside.clock() + CHECK_PORTS_EVERY_S)
         is_stopping, have_stopped = self._group.phase is Phase.STOPPING, group.all_stopped(self._group)
         if have_stopped or not is_stopping:
             self._remains.end(signal.Signals[self._spec.stop.signal])
@@ -530,27 +526,7 @@ class AgentSupervisor(CarriedActor):
         self.shared(HostStarts).note(self, starts, waits=waits)
 
     def _start(self, effect: Spawn) -> MemberFact:
-        fact = self._deferred.start(effect, self._group)
-        if isinstance(fact, PortHeld):
-            self._held[effect] = fact.port
-            self.wake_at(PORTS, self.outside.clock() + CHECK_PORTS_EVERY_S)
-        return MemberFact(member_id=effect.member_id, fact=fact)
-
-    def _start_held(self) -> None:
-        """Start the members whose ports have become free, and give up the starts that nobody waits for any more."""
-        facts = []
-        for effect, port in list(self._held.items()):
-            member, spec = self._group.find(effect.member_id), self._specs.to_start(effect.member_id, self._group)
-            if member is None or member.state is not MemberState.STARTING or member.incarnation != effect.incarnation:
-                del self._held[effect]
-                failed = SpawnFailed(incarnation=effect.incarnation, reason="it was not started")
-                facts.append(MemberFact(member_id=effect.member_id, fact=failed))
-            elif not self.outside.ports.is_taken(spec.host_name, port):
-                del self._held[effect]
-                facts.append(self._start(effect))
-        self.wake_at(PORTS, self.outside.clock() + CHECK_PORTS_EVERY_S if self._held else None)
-        if facts:
-            self._apply(*facts)
+        return MemberFact(member_id=effect.member_id, fact=self._deferred.start(effect, self._group))
 
     def _perform(self, effect: Effect) -> MemberFact | None:  # noqa: C901 - a table
         """Perform one effect; return the fact that follows from it at once, if any."""

@@ -232,11 +232,8 @@ def _stranger_found(member: Member, fact: StrangerFound, now: float, rules: Memb
 
 def _port_held(member: Member, fact: PortHeld, now: float, rules: MemberRules) -> Member:
     """Give the member that has the port the time to stop."""
-    waits, patience_s = (
-        f"waits for port {fact.port}, which {fact.holder} has",
-        rules.drain_s + rules.shutdown_deadline_s,
-    )
-    deferred = StartDeferred(incarnation=fact.incarnation, reason=waits, patience_s=patience_s)
+    patience_s = rules.drain_s + rules.shutdown_deadline_s
+    deferred = StartDeferred(incarnation=fact.incarnation, reason=fact.reason, patience_s=patience_s)
     return _defer_start(member, deferred, now, rules)
 
 

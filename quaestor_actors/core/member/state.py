@@ -284,6 +284,11 @@ class PortHeld:
     holder: str
     """The name of that member."""
 
+    @property
+    def reason(self) -> str:
+        """The same as in `StartDeferred`."""
+        return f"waits for port {self.port}, which {self.holder} has"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StartDeferred:
