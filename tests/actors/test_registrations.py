@@ -79,7 +79,7 @@ OF_AGENTS: dict[str, Any] = {
 }
 """Another value for each field of an agent, except those of floating agents and jobs."""
 
-OF_FLOATING = {"hosts", "floating", "numbers", "tokens"}
+OF_FLOATING = {"hosts", "floating", "numbers", "tokens", "step_digest"}
 
 
 def agent_change(name: str) -> ClusterSpec:

@@ -83,7 +83,9 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, 
                 cluster.wait_for_member(name, "serving")
             assert api.post("/v1/run-now", select="OtherJob", wait=60).status == 424
             cluster.write(in_yaml(*list_agents(ports)), cluster_extra=extra)
-            assert api.post("/v1/apply", wait=60).status == 200
+            # The configuration comes into force, but not all of its members serve.
+            assert api.post("/v1/apply", wait=60).status == 424
+            wait_until(lambda: "OtherRemoved" not in {each["agent"] for each in cluster.status()["agents"]}, 60)
             cluster.write(in_yaml(*list_agents(ports, FAIL)), cluster_extra=extra)
             assert api.post("/v1/apply", wait=60).status == 424
             # Only now: a change that needs a missing program is refused.

@@ -82,7 +82,9 @@ def test__health_and_load__of_a_member_and_of_the_balancer(cluster: Cluster) -> 
 
 def test__plan__of_nothing_and_of_something(cluster: Cluster, tmp_path: Path) -> None:
     nothing = cluster.run("plan", "-c", str(cluster.directory), "-o", "json")
-    assert json.loads(nothing.stdout) == {"schemaVersion": 1, "cluster": "test", "actions": [], "under_way": []}
+    document = json.loads(nothing.stdout)
+    assert document.pop("digest")
+    assert document == {"schemaVersion": 1, "cluster": "test", "actions": [], "under_way": [], "steps": []}
     changed = (
         (cluster.directory / "quaestor.cluster.config.yml").read_text().replace("Worker {Port}", "Worker {Port} 9")
     )

@@ -98,3 +98,13 @@ def test__host_that_was_never_heard__may_have_any_member() -> None:
     hosts = (*HOSTS[:2], host("a3", "awaited", tree=None, tree_at=None, is_current=False, reason="not heard yet"))
     look = look_at(hosts, ["Worker/9"], WantedState.SERVING, now=NOW)
     assert [each.name for each in look.blockers] == ["host a3"]
+
+
+def test__agent_that_runs_without_members_here__is_awaited_only_if_a_change_adds_some():
+    def blockers(**fields):
+        agent = replace(SHOWN.tree.agents[0], agent="Store", phase="running", **fields)
+        shown = replace(tree("serving"), agents=(*SHOWN.tree.agents, agent))
+        return [each.name for each in look_at(here(shown), [], WantedState.SERVING, now=NOW).blockers]
+
+    assert blockers() == []
+    assert blockers(affected=1) == ["Store"]

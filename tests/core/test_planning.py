@@ -187,3 +187,8 @@ def test__port_that_a_member_has_from_an_unfinished_change__means_a_gap():
 def test__agent_that_awaits_several_others__always_names_the_same_one():
     renamed = frozenset(("New", f"Old{number:02}") for number in range(100))
     assert leaving.find_awaited(leaving.Leaving(renamed=renamed), ClusterAgents())["New"] == "Old99"
+
+
+def test__changed_balancer__announces_its_gap():
+    (action,) = plan_of(cluster(balancer=BalancerSpec()), cluster(balancer=BalancerSpec(frontends=2))).actions
+    assert action.has_gap

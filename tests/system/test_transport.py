@@ -152,4 +152,4 @@ def test__names_of_classes__are_short_after_the_first_answer(
     dumps = wire.dumps
     monkeypatch.setattr(wire, "dumps", lambda message, version: versions.append(version) or dumps(message, version))
     assert all(echoes(tiny_system, connection, str(number)) for number in range(3))
-    assert versions == [wire.UNHEARD, 2, 2]
+    assert versions == [wire.UNHEARD, 3, 3]

@@ -71,8 +71,10 @@ def carry_out(this: Round, options: Options, *, file: str = "") -> None:
         if not options.no_wait:
             follow_change(change, this.directory.name, options.timeout_s)
         return
-    for host in this.order:
-        _change_among_others(this, host, plans[host], options)
+    changes = [_change_among_others(this, host, plans[host], options) for host in this.order]
+    # A later host may be the coordinator, and have placed new floating members on an earlier one.
+    for change in changes[:-1]:
+        follow(change, this.directory.name, TIMEOUT_S if options.timeout_s is None else options.timeout_s)
     if this.left_out:
         raise OperationError("not all hosts have the configuration; name those that were left out when they are back")
 
@@ -110,10 +112,10 @@ def _begin(this: Round, host: str, plan: Plan, options: Options, file: str = "")
 
 
 def _refuse(error: OutdatedPlanError) -> ConflictError:
-    return ConflictError(f"{error}; it was not run, and `{quaestor('plan')}` shows the present one")
+    return ConflictError(f"{error}; it was not run, and `{quaestor('plan')}` shows the current one")
 
 
-def _change_among_others(this: Round, host: str, plan: Plan, options: Options) -> None:
+def _change_among_others(this: Round, host: str, plan: Plan, options: Options) -> Change:
     """Change one of several hosts, and wait for the result. Unless that is good, say where the others stand."""
     rest = _describe_others(this.order, host)
     try:
@@ -130,6 +132,7 @@ def _change_among_others(this: Round, host: str, plan: Plan, options: Options) -
         raise type(error)(f"{error}\n{rest}") from error
     if change.configuration is not None:
         click.echo(f"{host}: configuration {change.configuration.number} is in force")
+    return change
 
 
 def _describe_others(order: tuple[str, ...], present: str) -> str:

@@ -594,7 +594,7 @@ def member_document(member: MemberView, now: float) -> dict[str, Any]:
 def agent_document(agent: AgentView) -> dict[str, Any]:
     """Return an agent as plain data."""
     return {
-        **asdict(agent),
+        **{name: value for name, value in asdict(agent).items() if name != "is_one_off"},
         "recent_restarts": [moment(at) for at in agent.recent_restarts],
         "settles_at": moment_or_none(agent.settles_at),
     }

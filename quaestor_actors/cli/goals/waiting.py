@@ -76,6 +76,9 @@ def _look_at_tree(tree: TreeView, selectors: Sequence[str], outcome: WantedState
     ]
     # An agent reports its members some moments after itself, all at once.
     silent = agents.keys() - {member.member.rpartition("/")[0] for member in ordered}
+    if not selectors:
+        # An agent that runs without members has none on this host, unless a change is about to add them.
+        silent = {name for name in silent if agents[name].phase != "running" or agents[name].affected}
     early = [each for each in chosen.unknown if {each.removesuffix("/*"), each.rpartition("/")[0]} & silent]
     why = "its supervisor has not reported yet"
     blockers += [Blocker(name=on_host(each, host), state="unknown", reason=why) for each in early]

@@ -259,6 +259,8 @@ class _Planner:
     def _explain(self, action: Action, *, is_at_once: bool) -> Action:
         name = _agent_of(action.subject)
         if name not in self._before and name not in self._after:
+            if (action.subject, action.verb) == ("balancer", "replace"):
+                action = replace(action, effect="it restarts, and gives clients no answer meanwhile", has_gap=True)
             return action if is_at_once else replace(action, step=self._commit)
         if action.verb == "stop":
             return self._explain_stop(action, name)
@@ -278,6 +280,8 @@ class _Planner:
             effect = "a run that has begun may finish"
         elif self._goes_back and name in self._old.one_off_steps:
             effect = NOT_UNDONE
+        elif old is not None and old.floating is not None:
+            effect = "it stops on all hosts when the coordinator has the change"
         elif old is not None and name not in self._after:
             added = (agent for other, agent in self._tried.items() if other not in self._before)
             effect = next(

@@ -217,10 +217,10 @@ class Changes:
         return spec
 
     def _add_if_secrets_differ(self, entry: Entry, spec: ClusterSpec) -> None:
-        """Begin a new entry if one was read with the present secrets, because its own are gone."""
+        """Begin a new entry if one was read with the current secrets, because its own are gone."""
         if spec.origin is None or spec.origin.secrets_digest == entry.configuration.secrets_digest:
             return
-        what = f"configuration {entry.number} with the present secrets, because its own are gone"
+        what = f"configuration {entry.number} with the current secrets, because its own are gone"
         self._say(f"starting {what}")
         if self._aside is not None and self._aside.configuration.is_like(spec.origin):
             self._aside = None
