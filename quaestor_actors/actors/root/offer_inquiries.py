@@ -98,7 +98,7 @@ class OfferInquiries:
         self._ask(request, supervisor, names, patience_s=FOR_AGENT_S)
 
     def _list_leaving(self, service: str) -> tuple[str, ...]:
-        """Return the addresses at which a service ends with the commit of the present change."""
+        """Return the addresses at which a service ends with the commit of the current change."""
         changes = self._plans.changes
         old = {name for agent in changes.good.values() if service in agent.service_names for name in agent.members}
         new = {name for agent in changes.wanted.agents if service in agent.service_names for name in agent.members}

@@ -157,7 +157,7 @@ def _write_lasting(lasting: Path, texts: Mapping[str, str]) -> None:
 
 
 def restored(configuration: Configuration, directory: Path, lasting: Path | None = None) -> Configuration:
-    """Return a configuration of the history with its secrets. Where they are gone, the loader reads the present ones.
+    """Return a configuration of the history with its secrets. Where they are gone, the loader reads the current ones.
 
     Args:
         configuration: without its secrets.

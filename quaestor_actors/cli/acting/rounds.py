@@ -35,7 +35,7 @@ class OutdatedPlanError(ConflictError):
     """The plan is no longer the confirmed one."""
 
     def __init__(self, plans: Mapping[str, Plan], host: str, reason: str) -> None:
-        """Take the present plans by host, the host whose plan differs, and the cause."""
+        """Take the current plans by host, the host whose plan differs, and the cause."""
         super().__init__(f"the plan{f' of {host}' if host else ''} has changed: {reason}")
         self.plans = plans
 
@@ -100,7 +100,7 @@ def plans_of(this: Round) -> dict[str, Plan]:
 
 
 def check_digest(this: Round, plans: Mapping[str, Plan], digest: str) -> None:
-    """Check that the digest of an earlier plan confirms the present plans of a round.
+    """Check that the digest of an earlier plan confirms the current plans of a round.
 
     Raises:
         OutdatedPlanError: it does not.
@@ -154,7 +154,7 @@ def change_host(this: Round, host: str, shown: Plan, verb: str, *, is_binding: b
 
 
 def _plan_again(this: Round, host: str, shown: Plan) -> Plan:
-    """Return the present plan of a host, if the confirmation of the shown one holds for it."""
+    """Return the current plan of a host, if the confirmation of the shown one holds for it."""
     reply = _ask(this, (host,), replace(this.request, only_plans=True))[host]
     if reply.refusal or reply.plan is None:
         raise RefusedError(reply.refusal)

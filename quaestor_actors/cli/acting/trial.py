@@ -140,8 +140,8 @@ def _is_open(decision: Decision, now: ConfigurationView | None) -> bool:
 
 
 def _refuse(decision: Decision, now: ConfigurationView | None) -> ConflictError:
-    present = "" if now is None else f": configuration {now.number} is {words(now.result)} ({now.how} by {now.by})"
-    return ConflictError(f"configuration {decision.change.number} no longer waits for {decision.step.value}{present}")
+    current = "" if now is None else f": configuration {now.number} is {words(now.result)} ({now.how} by {now.by})"
+    return ConflictError(f"configuration {decision.change.number} no longer waits for {decision.step.value}{current}")
 
 
 def wait_for_launcher(directory: Path, has_obeyed: Callable[[TreeView], bool]) -> TreeView:

@@ -135,9 +135,9 @@ def _change_among_others(this: Round, host: str, plan: Plan, options: Options) -
     return change
 
 
-def _describe_others(order: tuple[str, ...], present: str) -> str:
+def _describe_others(order: tuple[str, ...], current: str) -> str:
     """Return, for people, the configurations of the hosts before and after the present one."""
-    changed, later = order[: order.index(present)], order[order.index(present) + 1 :]
+    changed, later = order[: order.index(current)], order[order.index(current) + 1 :]
     parts = [f"{', '.join(later)}: not changed"] if later else []
     if changed:
         back = quaestor("rollback", "--hosts", ",".join(changed))

@@ -52,7 +52,7 @@ class Goal:
     rolling_before: int | None = None
     """For a rolling restart: how many rolling restarts the agent had had before."""
     is_settled: bool = False
-    """The change has its verdict. Only the present state counts, as a member may have had the right process."""
+    """The change has its verdict. Only the current state counts, as a member may have had the right process."""
     last_run: int = 0
     """Of a job: the number of its last run before the command."""
 

@@ -78,7 +78,7 @@ def outcome_of(change: Change, hosts: Mapping[str, HostView]) -> Outcome:
 
     Args:
         change: the change.
-        hosts: those that it is about, with their present trees; none: the cluster does not answer at the moment.
+        hosts: those that it is about, with their current trees; none: the cluster does not answer at the moment.
     """
     host = hosts.get(change.host)
     tree = host.tree if host is not None and host.is_current else None

@@ -44,7 +44,7 @@ class Offers:
     """What an agent waits for."""
 
     unconfirmed: frozenset[str] = frozenset()
-    """The members whose present or next process has still to be offered."""
+    """The members whose current or next process has still to be offered."""
     asked: tuple[str, ...] = ()
     """The processes, by member or successor, about which the supervisor has to ask now."""
     objections: Mapping[str, Objection] = field(default_factory=lambda: MappingProxyType({}))

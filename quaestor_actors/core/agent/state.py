@@ -60,7 +60,7 @@ class Group:
     has_completed: bool = False
     """All members of a one-off step have completed once since the cluster's start."""
     has_time_limit: bool = False
-    """The present run of a one-off step has held up a change."""
+    """The current run of a one-off step has held up a change."""
     settles_at: float | None = None
     """When the trial has to be judged again; None: only events change anything."""
     is_kept: bool = False

@@ -56,11 +56,11 @@ def find_objection(view: LiveView, question: OfferQuestion, protocols: Protocols
     new = entries.get(question.address)
     if new is None:
         return f"does not know {question.service} at {question.address}"
-    present = list(list_ways(new))
-    missing = [way for way in dict.fromkeys(needed) if way not in present]
+    current = list(list_ways(new))
+    missing = [way for way in dict.fromkeys(needed) if way not in current]
     if not missing:
         return ""
-    how = f" by {' and '.join(missing)}" if present else ""
-    lacks_address = present and set(missing) <= {"xDS", "DNS"}
+    how = f" by {' and '.join(missing)}" if current else ""
+    lacks_address = current and set(missing) <= {"xDS", "DNS"}
     why = "its IP address is not known" if lacks_address else new.reason
     return f"does not offer {question.service} at {question.address}{how}: {why}"

@@ -50,7 +50,7 @@ class Planned:
 
 
 def plan_change(
-    present: ClusterSpec,
+    current: ClusterSpec,
     change: Change | None,
     new: ClusterSpec,
     members: Mapping[str, RunningMember],
@@ -61,16 +61,16 @@ def plan_change(
     """Return how a running cluster changes to a specification, or why it refuses.
 
     Args:
-        present: the last specification that the cluster has taken.
+        current: the last specification that the cluster has taken.
         change: the change that brings it; None: it is good.
         new: the next specification.
         members: those of this host, by name.
         goes_back: the new one was good before, so its one-off steps do not run again.
         canary: how many members get it; None: all.
     """
-    new = plan.in_former_order(present, new)
-    is_same, present = new in (present, scaling.unscale(present)), _place(present, members)
-    direct = plan.diff(present, new)
+    new = plan.in_former_order(current, new)
+    is_same, current = new in (current, scaling.unscale(current)), _place(current, members)
+    direct = plan.diff(current, new)
     if direct.refusal is not None:
         return Planned(plan=direct)
     if is_same and not (change is not None and change.failure):
@@ -80,13 +80,13 @@ def plan_change(
         if change is not None and change.canary is not None and canary not in {None, change.canary}:
             detail = f"members of each agent: {change.canary} -> {canary}"
             direct = Plan(actions=(*direct.actions, Action(subject="canary", verb="change", detail=detail)))
-        return Planned(plan=_add_digest(direct, present, new), steps=steps)
-    old = present if change is None or change.former is None else _place(change.former, members)
-    undone = () if old is present else direct.actions
+        return Planned(plan=_add_digest(direct, current, new), steps=steps)
+    old = current if change is None or change.former is None else _place(change.former, members)
+    undone = () if old is current else direct.actions
     if change is not None and change.canary is None and not change.failure:
         # The change goes on while an operator reads the plan, so any of its members may have it by then.
         moving = {name for step in change.steps for name in step.agents}
-        names = (name for agent in present.agents if agent.agent_type in moving for name in agent.members)
+        names = (name for agent in current.agents if agent.agent_type in moving for name in agent.members)
         members = {**members, **{name: replace(members.get(name, RunningMember()), is_changed=True) for name in names}}
     return plan_steps(old, new, members, from_trial=undone, goes_back=goes_back, is_canary=canary is not None)
 

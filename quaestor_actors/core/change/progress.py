@@ -56,7 +56,7 @@ class Progress:
 
 
 def follow(before: Progress | None, change: Change | None, *, awaited: tuple[str, ...]) -> Progress | None:
-    """Return the progress of the change that the launcher has sent, which may be the present one."""
+    """Return the progress of the change that the launcher has sent, which may be the current one."""
     if change is None:
         return None
     if awaited:

@@ -37,9 +37,9 @@ def find_difference(plan: Plan, confirmed: str) -> str:
 
     A digest also confirms an empty plan for the same configuration: the cluster has begun that very change already.
     """
-    present = digest_plan(plan)
-    if present.partition("-")[0] != confirmed.partition("-")[0]:
+    current = digest_plan(plan)
+    if current.partition("-")[0] != confirmed.partition("-")[0]:
         return "it was made for other files, other secrets or another release"
-    if plan.actions and present != confirmed:
+    if plan.actions and current != confirmed:
         return "the configuration in force or the members are not as they were"
     return ""

@@ -97,7 +97,7 @@ class AskedChanges:
         """Yield the requests whose configurations have been read.
 
         Args:
-            running: returns the present specification, which each request may change.
+            running: returns the current specification, which each request may change.
         """
         for reading in [each for each in self._readings if each.watch.is_read()]:
             self._readings.remove(reading)

@@ -315,7 +315,7 @@ class Changes:
         return True
 
     def choose_way_back(self, *, serves: bool) -> Change | None:
-        """Return the present change with the specification to which the next one would go back, if that is another.
+        """Return the current change with the specification to which the next one would go back, if that is another.
 
         A configuration that was launched without a trial is the way back while any of its members serves.
         """
@@ -328,7 +328,7 @@ class Changes:
 
         Args:
             spec: the new one.
-            running: the present one, as it is scaled.
+            running: the current one, as it is scaled.
             wish: how it came.
             planned: its plan.
             serves: whether any member serves.
@@ -339,10 +339,10 @@ class Changes:
                 self.change = replace(self.change, canary=wish.canary)
                 self._entry = self._history.limit(self._entry, wish.canary)
             return False
-        present = self.choose_way_back(serves=serves)
-        if present is not None and present.former is None and self._entry is not None:
+        current = self.choose_way_back(serves=serves)
+        if current is not None and current.former is None and self._entry is not None:
             self._good, self._good_entry = scaling.unscale(running), self._accepted(self._entry)
-        former = running if present is None or present.former is None else present.former
+        former = running if current is None or current.former is None else current.former
         self._add(spec, wish, former=former, actions=_describe(planned), steps=planned.steps)
         return True
 

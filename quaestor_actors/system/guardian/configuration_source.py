@@ -248,7 +248,7 @@ class SourceWatch:
             reading: has ended.
             read: what it has read.
             spec: what it has made of that; None: the files have errors.
-            running: the present specification.
+            running: the current specification.
         """
         if self._source is None or read is None or not reading.is_of_files:
             return False
@@ -277,7 +277,7 @@ class SourceWatch:
         return True
 
     def cancel(self) -> None:
-        """Give up the present reading, or a postponed one."""
+        """Give up the current reading, or a postponed one."""
         self._postponed = None
         if self._reading is not None:
             reading, self._reading = self._reading, None

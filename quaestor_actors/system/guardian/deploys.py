@@ -98,7 +98,7 @@ class Deploys:
         self._members: dict[str, MemberView] = {}
         self._done: set[str] = set()
         self._sent = 0
-        """How many `Reload`s the present root has been sent."""
+        """How many `Reload`s the current root has been sent."""
         self._is_stopping = False
 
     @property
