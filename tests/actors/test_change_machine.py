@@ -335,6 +335,16 @@ FOUND: dict[str, tuple[list[AnyEdit], list[dict[str, Any]]]] = {
         [MIGRATION],
         [release(NewCode(("Migrate", "Web")), then=[(1.0, ("command", "restart_rolling", "Web"))])],
     ),
+    "a_member_that_restarts_on_its_port_holds_up_no_proof": (
+        [MIGRATION, Edit("Web", {"count": 2, **FIXED})],
+        [
+            release(
+                NewCode(("Migrate", "Web")),
+                Edit("Web", {"has_fixed_ports": False}),
+                then=[(1.0, ("command", "restart_rolling", "Web"))],
+            )
+        ],
+    ),
     "a_member_that_returns_has_a_new_number": (
         [Edit("Web", {"count": 2})],
         [

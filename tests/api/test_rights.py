@@ -195,13 +195,14 @@ def test__agents_that_are_added_later__are_covered_in_open_and_resumed_streams(
         return "".join(texts)
 
     file = cluster.directory / "quaestor.cluster.config.yml"
-    added = in_yaml(agent("OtherNew", FAIL, restart="temporary"), agent("Absent", dependsOn={"OtherNew": "started"}))
+    added = in_yaml(agent("OtherNew", f"echo salary; {SLEEP}"), agent("Absent", dependsOn={"OtherNew": "started"}))
     (cluster.directory / "no-such-program").symlink_to("/bin/sh")
     events = EventStream(team, "/v1/events", lines=1)
     with events.connected() as documents:
         next(documents)
     with EventStream(team, "/v1/overview").connected() as documents:
-        file.write_text(file.read_text().replace('"OtherDeployed"', '"OtherRenamed"') + added)
+        renamed = file.read_text().replace(in_yaml(agent("OtherDeployed", FAIL)), in_yaml(agent("OtherRenamed")))
+        file.write_text(renamed + added)
         assert api.post("/v1/apply").status == 202
         assert not FOREIGN.findall(read_until(documents, "Absent/1"))
     with events.connected() as documents:

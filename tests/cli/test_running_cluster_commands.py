@@ -92,7 +92,9 @@ def test__plan__of_nothing_and_of_something(cluster: Cluster, tmp_path: Path) ->
     (tmp_path / "quaestor.loadbalancer.config.yml").write_text(
         (cluster.directory / "quaestor.loadbalancer.config.yml").read_text()
     )
-    wide = said(cluster, "plan", "-c", str(tmp_path), "-o", "wide").splitlines()
+    answer = cluster.run("plan", "-c", str(tmp_path), "-o", "wide")
+    assert answer.stderr.splitlines()[:3] == ["step 1: prove Worker", "step 2: replace Worker", "step 3: commit"]
+    wide = answer.stdout.splitlines()
     assert [line.split()[:2] for line in wide] == [
         ["ACTION", "SUBJECT"],
         ["replace", "Worker/1"],

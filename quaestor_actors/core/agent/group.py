@@ -870,8 +870,9 @@ class _Decision:
         is_proving = change.is_open and not change.is_proven
 
         def is_due(process: Member) -> bool:
-            is_ready = own_name(process.member_id) in self._ready
-            is_settling = is_proving and not is_ready and self._now < process.since + self._rules.settle_s
+            name = own_name(process.member_id)
+            is_tried = is_proving and change.changes(name) and process.fingerprint == change.goal[name]
+            is_settling = is_tried and name not in self._ready and self._now < process.since + self._rules.settle_s
             return process.state is MemberState.SERVING and not is_settling
 
         # On a shared port, the balancers may still be connected to the previous process.
