@@ -6,6 +6,7 @@ import json
 import os
 import resource
 import secrets
+import shutil
 import signal
 import socket
 import threading
@@ -288,6 +289,8 @@ def test__agent_removed_after_the_launcher_was_killed__its_members_are_found(clu
     cluster.launcher.kill()
     cluster.launcher.wait()
     cluster.write(agents.format("Kept"))
+    # With the history, the next launcher would know the agent, and stop it.
+    shutil.rmtree(cluster.directory / "log" / cluster.name / "history")
     cluster.launch()
     assert f"Gone/1 keeps running, but its agent is no longer configured; to stop it: kill -- -{pid}" in cluster.output
     found = findings(cluster)

@@ -64,7 +64,7 @@ def test__changed_program__is_named_with_the_former_one(launched: Cluster) -> No
     file = other / "quaestor.cluster.config.yml"
     file.write_text((launched.directory / file.name).read_text().replace(first.name, "/bin/cat"))
     planned = launched.run("plan", "-c", str(other)).stdout
-    assert planned == f"replace  App/1: executablePath: {first} -> /bin/cat\n"
+    assert planned.startswith(f"replace  App/1: executablePath: {first} -> /bin/cat (step 1")
 
 
 @pytest.mark.long
