@@ -26,8 +26,8 @@ FAULTS_OF_CANARIES = (
     Fault(
         name="canaries: agents without a change are compared",
         file="cli/drawing/canary.py",
-        old="        if agent.affected\n",
-        new="",
+        old="if agent.affected and not agent.is_one_off",
+        new="if not agent.is_one_off",
         tests=_SHOWN,
     ),
     Fault(
