@@ -59,6 +59,14 @@ def test__selector_that_names_no_member__nothing_is_done(run: Run) -> None:
     assert tree.pids == before
 
 
+@pytest.mark.parametrize("selector", ["Worker", "Worker/1"])
+def test__agent_without_members__is_not_taken_for_a_mistyped_name(run, selector):
+    run(agent(count=0))
+    answer = quaestor("start", selector)
+    assert answer.code == 5
+    assert answer.err.splitlines()[0].endswith("nothing was done. The agent Worker has no members now")
+
+
 def test__star_that_the_shell_has_replaced__nothing_is_done(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

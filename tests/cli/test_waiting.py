@@ -104,7 +104,7 @@ def test__agent_that_runs_without_members_here__is_awaited_only_if_a_change_adds
     def blockers(**fields):
         agent = replace(SHOWN.tree.agents[0], agent="Store", phase="running", **fields)
         shown = replace(tree("serving"), agents=(*SHOWN.tree.agents, agent))
-        return [each.name for each in look_at(here(shown), [], WantedState.SERVING, now=NOW).blockers]
+        return [(each.name, each.reason) for each in look_at(here(shown), [], WantedState.SERVING, now=NOW).blockers]
 
     assert blockers() == []
-    assert blockers(affected=1) == ["Store"]
+    assert blockers(affected=1) == [("Store", "a change adds it, and has not started it")]

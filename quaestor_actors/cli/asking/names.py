@@ -44,6 +44,9 @@ def no_member(
     trees = [each.tree for each in hosts.values() if each.tree is not None and host in {None, each.name}]
     members = dict.fromkeys(member.member for tree in trees for member in tree.members)
     agents = [agent.agent for tree in trees for agent in tree.agents]
+    kind = name.rpartition("/")[0] or name
+    if kind in agents and not any(each.startswith(f"{kind}/") for each in members):
+        return ConflictError(f"{what}. The agent {kind} has no members now")
     return ConflictError(f"{what}. {instead_of(name, members, agents)}")
 
 

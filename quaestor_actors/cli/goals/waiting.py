@@ -79,12 +79,16 @@ def _look_at_tree(tree: TreeView, selectors: Sequence[str], outcome: WantedState
     if not selectors:
         # An agent that runs without members has none on this host, unless a change is about to add them.
         silent = {name for name in silent if agents[name].phase != "running" or agents[name].affected}
-    early = [each for each in chosen.unknown if {each.removesuffix("/*"), each.rpartition("/")[0]} & silent]
-    why = "its supervisor has not reported yet"
-    blockers += [Blocker(name=on_host(each, host), state="unknown", reason=why) for each in early]
+    agent_of = {each: each.rpartition("/")[0] or each for each in chosen.unknown}
+    early = {each: agents[name] for each, name in agent_of.items() if name in silent}
+    blockers += [Blocker(name=on_host(each, host), state="unknown", reason=_why_absent(early[each])) for each in early]
     missing = set(chosen.unknown) - set(early)
     unknown = tuple(text for text, names in meant.items() if names and missing.issuperset(names))
     return Look(blockers=tuple(blockers), unknown=unknown)
+
+
+def _why_absent(agent: AgentView) -> str:
+    return "a change adds it, and has not started it" if agent.affected else "its supervisor has not reported yet"
 
 
 def _blocker(member: MemberView, agent: AgentView | None, now: float, host: str) -> Blocker:
