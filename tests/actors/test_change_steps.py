@@ -8,8 +8,9 @@ import pytest
 from support.simple_tree import agent
 from support.tree_changes import TreeChanges
 
+from quaestor_actors.actors.messages.operator import ScaleRequest
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
-from quaestor_actors.core.restart import RestartType
+from quaestor_actors.core.restart import AutoShutdown, Intensity, RestartType, Strategy
 from quaestor_actors.core.spec import Condition, Floating, HostSpec, RestartSpec, StoreSpec
 
 
@@ -86,3 +87,49 @@ def test__new_floating_agent__has_a_trial_on_the_coordinator(start):
     tree.processes.exit(tree.member("Cron/1"), 3)
     tree.pass_time(1.0)
     assert changes.verdict.fault.startswith("Cron/1: ")
+
+
+def test__migration_of_a_change__cannot_be_scaled_away(tree):
+    TreeChanges(tree).begin(*release("v2"))
+    tree.pass_time(10.0)
+    during = tree.pids
+    tree.send(tree.root, ScaleRequest(request_id="1", agent="Migrate", count=0))
+    tree.pass_time(10.0)
+    assert (tree.pids, "Migrate/1" in during) == (during, True)
+
+
+def test__failed_migration__is_not_shown_as_changed_after_the_rollback(tree):
+    changes = TreeChanges(tree)
+    changes.begin(*release("v2"))
+    tree.pass_time(10.0)
+    tree.processes.exit(tree.member("Migrate/1"), 1)
+    tree.pass_time(1.0)
+    changes.roll_back()
+    assert not tree.shown("Migrate/1").is_changed
+
+
+@pytest.mark.parametrize(
+    ("restart", "code"),
+    [
+        (RestartSpec(intensity=Intensity(limit=0, period_s=60.0)), 1),
+        (RestartSpec(strategy=Strategy.ONE_FOR_ALL), 1),
+        (RestartSpec(type=RestartType.TEMPORARY), 1),
+        (RestartSpec(type=RestartType.TRANSIENT), 0),
+        (RestartSpec(type=RestartType.TRANSIENT, auto_shutdown=AutoShutdown.ANY_SIGNIFICANT), 0),
+    ],
+)
+def test__first_new_process_ends__fails_the_change_whatever_the_restart_rules(start, restart, code):
+    web = agent("Web", count=3, restart=restart)
+    web = replace(web, recycling=replace(web.recycling, max_surge=0))
+    tree = start(web)
+    tree.pass_time(2.0)
+    before, changes = tree.pids, TreeChanges(tree)
+    changes.begin(replace(web, arguments="v2"))
+    tree.pass_time(1.0)
+    assert tree.shown("Web/1").is_changed
+    tree.processes.exit(tree.member("Web/1"), code)
+    tree.pass_time(1.0)
+    assert changes.verdict.fault.startswith("Web/1: ")
+    changes.roll_back()
+    assert set(tree.states.values()) == {"serving"}
+    assert [name for name, pid in tree.pids.items() if pid == before[name]] == ["Web/2", "Web/3"]

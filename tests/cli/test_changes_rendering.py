@@ -178,3 +178,8 @@ def test__canary__successor_that_still_proves_itself__is_no_restart_of_the_membe
 
 def test__canary__agents_that_it_does_not_change__are_left_out() -> None:
     assert sides({"a1": tree(CANARY, CALM, member(1)), "a2": tree(TRIAL, CHANGING, member(1))}, {}, {}) == []
+
+
+def test__files_change_during_a_canary__have_a_line_of_their_own():
+    differs = "the files have changed since configuration 3"
+    assert change_lines(replace(CANARY, differs=differs), [CHANGING], NOW)[1:] == [f"{differs}; {RETRY}"]

@@ -29,7 +29,7 @@ def test__configuration_in_force__lists_unfinished_and_pending_actions() -> None
         "start    Worker/3: under way: starting: added",
     ]
     listing = plan_listing(Plan(), cluster="demo", file="f", doing=doing)
-    assert listing.notes == ("f: in force, and the cluster is still carrying it out",)
+    assert listing.notes == ("f: the cluster has it, and is still carrying it out",)
     assert (listing.document["actions"], len(listing.document["under_way"])) == ([], 3)
 
 

@@ -77,6 +77,17 @@ def test__promote__other_members_follow(with_canary: Cluster) -> None:
 
 
 @pytest.mark.long
+def test__smaller_canary__and_promote_of_a_failed_one__are_refused(with_canary):
+    cluster = with_canary
+    assert cluster.run("apply", "--yes", "--canary", "2").returncode == 0
+    assert (cluster.run("apply", "--yes", "--canary", "1").returncode, result(cluster)["canary"]) == (5, "2")
+    bad = AGENTS.format(seconds="never").replace("settleSeconds: 0.1", "settleSeconds: 30")
+    cluster.write(bad, cluster_extra="applyChanges: manual\nfailedChange: pause")
+    assert (cluster.run("apply", "--yes", "--canary", "1").returncode, result(cluster)["result"]) == (1, "paused")
+    assert cluster.run("promote", "--yes").returncode == 5
+
+
+@pytest.mark.long
 def test__abort__after_another_launcher__last_good_configuration_comes_back(with_canary: Cluster) -> None:
     cluster = with_canary
     before = sides(cluster)

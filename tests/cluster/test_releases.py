@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 from dataclasses import replace
 from pathlib import Path
@@ -93,6 +94,8 @@ def test__release_that_fails__leaves_the_members_in_the_one_before(cluster: Clus
     assert answer.returncode == 0, answer.stderr
     wait_for_release(cluster, 1)
     assert f"these files differ from it: {current}; " in answer.stderr
+    shutil.rmtree(gone := current.with_name("releases") / "2")
+    assert f"its release {gone} is gone" in cluster.run("rollback", "2", "--yes").stderr
 
 
 @pytest.mark.long

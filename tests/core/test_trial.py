@@ -263,3 +263,9 @@ def test__place_of_a_member_is_needed__its_proven_successor_takes_over() -> None
     story = Change(stage=Stage.PROVE).successor_serves().time(5.0)
     story.feed(replace(story.event, released=frozenset({"W/1"})))
     assert (story.of(Terminate), story.states, story.with_new) == ([beside("W/1")], [MemberState.SERVING], ["W/1"])
+
+
+@pytest.mark.parametrize(("most", "keeps"), [(1, True), (None, False)])
+def test__changed_health_check__of_a_canary__waits_for_promote(most, keeps):
+    same = by_name("old", 2)
+    assert Trial(goal=same, former=same, has_new_check=True, is_proven=True, most=most).keeps_former_check is keeps

@@ -43,6 +43,7 @@ class Specifications:
         self.plan = replace(plan, spec=start_needs.located(plan.spec), former=former)
         self._secrets |= select_secrets((*plan.spec.secrets, *(() if former is None else former.secrets)))
         self._fingerprints = fingerprints(self.plan.spec)
+        self._former_fingerprints = {} if former is None else fingerprints(former)
         self._probe_plan = self._former_probe_plan = probe_plan_of(self.plan)
         if former is not None:
             rules = plan.former_rules or plan.rules
@@ -74,7 +75,7 @@ class Specifications:
         return replace(
             reconfigured(plan.spec),
             change=plan.change,
-            former=former if plan.former is None else fingerprints(plan.former),
+            former=former if plan.former is None else self._former_fingerprints,
             former_ports={} if plan.former is None else reconfigured(plan.former).ports,
             stage=plan.stage,
             released=plan.released,
@@ -96,7 +97,7 @@ class Specifications:
         """Return the specification by which a member is checked and registered."""
         name, former = own_name(member.member_id), self.plan.former
         if former is not None and member.fingerprint != self._fingerprints.get(name):
-            return former
+            return earlier_specs.spec_to_reach(member, former, self._former_fingerprints, self._earlier)
         if former is not None and group.trial.keeps_former_check and member.member_id == name:
             return former
         return earlier_specs.spec_to_reach(member, self.plan.spec, self._fingerprints, self._earlier)
@@ -106,4 +107,7 @@ class Specifications:
         spec = self.to_reach(member, group)
         if spec is self.plan.former:
             return self._former_probe_plan
-        return self._probe_plan if spec is self.plan.spec else probe_plan_of(replace(self.plan, spec=spec))
+        if spec is self.plan.spec:
+            return self._probe_plan
+        earlier = probe_plan_of(replace(self.plan, spec=spec))
+        return replace(earlier, timeout_s=spec.probe.timeout_s or earlier.timeout_s)

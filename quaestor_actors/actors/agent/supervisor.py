@@ -355,7 +355,8 @@ class AgentSupervisor(CarriedActor):
 
     def _watch_idleness(self, member: Member) -> MemberFact | None:
         """Have the prober report when a member is idle; return the fact at once if the member reports no load."""
-        if self._spec.probe.kind is not ProbeKind.GRPC or not self._spec.service_names or member.port is None:
+        plan = self._specs.probe_plan(member, self._group)
+        if plan.probe.kind is not ProbeKind.GRPC or not plan.service_names or member.port is None:
             idle = BecameIdle(incarnation=member.incarnation, detail="it reports no load")
             return MemberFact(member_id=member.member_id, fact=idle)
         if self._shares_port(member):
@@ -367,7 +368,7 @@ class AgentSupervisor(CarriedActor):
                 member_id=member.member_id,
                 incarnation=member.incarnation,
                 port=member.port,
-                plan=self._specs.probe_plan(member, self._group),
+                plan=plan,
             )
             self.send(self._prober.prober, request)
         return None
@@ -661,7 +662,10 @@ class AgentSupervisor(CarriedActor):
         # Each member's reason names what the machine lacks.
         is_same = self._gate.missing == self._reported_missing and (self._job is None or reported == self._reported)
         objections, self._reported_objections = self._reported_objections, offers.list_shown(self._group.offers)
-        is_same = is_same and objections == self._reported_objections
+        # Each member's view says whether it has the configuration on trial.
+        last = report if self._reported is None else self._reported.report
+        is_other_trial = last.change != report.change and bool(last.affected or report.affected)
+        is_same = is_same and objections == self._reported_objections and not is_other_trial
         changed = [
             member
             for name, member in members.items()

@@ -9,7 +9,8 @@ from quaestor_actors.core.change import interim, late_runs, leaving, progress
 from quaestor_actors.core.change.leaving import Leaving
 from quaestor_actors.core.change.progress import Progress
 from quaestor_actors.core.member.state import AT_REST
-from quaestor_actors.core.operator.change import Change, Verdict
+from quaestor_actors.core.operator import scaling
+from quaestor_actors.core.operator.change import Change, StepKind, Verdict
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 
@@ -67,6 +68,13 @@ class RootChanges:
         released = (member.rpartition("/")[0] for member in after.released - before.released)
         names = set(cluster.agents) if after.failure else {*staged, *released}
         return names, after.verdict if after.verdict != before.verdict else None
+
+    def explain_no_scaling(self, agent: str, count: int) -> str | None:
+        """Return why the change keeps an agent from having a number of members; None: it does not."""
+        steps = () if self.change is None else self.change.steps
+        if any(step.kind is StepKind.RUN and agent in step.agents for step in steps):
+            return f"{agent} keeps its members, because the change needs its result"
+        return scaling.explain_refusal(self.good[agent], count) if agent in self.good else None
 
     def forget_runs(self, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:
         """Forget the removed jobs and the one-off steps whose last runs have ended; if there are any, call `take`."""

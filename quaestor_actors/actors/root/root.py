@@ -451,7 +451,7 @@ class RootSupervisor(ProcessActor):
             if after.is_unknown and agent in self._changes.good:
                 after = scaling.Unscalable(reason=f"the configuration on trial removes {agent}; abort it first")
             return ScaleReply(request_id=request.request_id, plan=plan.Plan(), refused=after)
-        if (good := self._changes.good.get(agent)) is not None and (reason := scaling.explain_refusal(good, count)):
+        if reason := self._changes.explain_no_scaling(agent, count):
             refused = scaling.Unscalable(reason=f"until the change is in force, {reason}")
             return ScaleReply(request_id=request.request_id, plan=plan.Plan(), refused=refused)
         # During a change both configurations have the number, so added members start with the last good one.

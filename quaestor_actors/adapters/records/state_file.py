@@ -167,6 +167,7 @@ def _phase(group: Group) -> dict[str, Any]:
             "number": group.trial.number,
             "taken": dict(group.trial.taken),
             "attempts": dict(group.trial.attempts),
+            "served": sorted(group.trial.served),
             "proven": group.trial.is_proven,
             "stopped": group.trial.stopped,
             "stage": group.trial.stage.value,
@@ -236,6 +237,7 @@ def _trial(document: Mapping[str, Any]) -> Trial:
         number=int(document["number"]),
         taken=_times(document["taken"]),
         attempts=_times(document["attempts"]),
+        served=frozenset(map(str, document.get("served", ()))),
         is_proven=bool(document["proven"]),
         stopped=str(document["stopped"]),
         # Version 0.2.0 has no stages, and has begun to replace members if any has the change.

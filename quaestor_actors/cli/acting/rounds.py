@@ -17,7 +17,7 @@ from quaestor_actors.core.hosts.turns import turns
 from quaestor_actors.core.operator.change import canary_of
 from quaestor_actors.core.operator.confirmation import digest_plan, find_difference, split_digest
 from quaestor_actors.core.operator.history import SAVED, Result
-from quaestor_actors.core.operator.plan import Plan
+from quaestor_actors.core.operator.plan import CANARY, Plan
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConflictError, OperationError
 
@@ -166,7 +166,8 @@ def _plan_again(this: Round, host: str, shown: Plan) -> Plan:
 def _check_canary(request: ConfigurationRequest, plan: Plan, before: TreeView | None) -> None:
     """Refuse a canary of a configuration that too many members have got already."""
     canary = canary_of(request.canary)
-    if canary is None or plan.actions or before is None or before.change is None:
+    is_new = any(each.subject != CANARY or each.changes for each in plan.actions)
+    if canary is None or is_new or before is None or before.change is None:
         return
     if _could_have_waited(before.change) and (reason := explain_late_canary(before, canary)):
         raise ConflictError(reason)

@@ -53,7 +53,7 @@ def to_promote(directory: Path) -> Decision:
     """
     before = fetch_here_in(directory).tree
     change = before.change
-    if change is None or not change.canary:
+    if change is None or not _can_promote(change):
         start = quaestor("apply", "--canary", "1")
         raise ConflictError(f"no canary runs in the cluster {directory.name!r}; `{start}` starts one")
     others = [each for each in _affected(before) if not each.is_changed and each.member not in before.to_remove]
@@ -65,6 +65,10 @@ def to_promote(directory: Path) -> Decision:
         *goals_for(before, removed, WantedState.GONE),
     )
     return replace(decision, goals=goals, added=before.to_add, removed=removed)
+
+
+def _can_promote(change: ConfigurationView) -> bool:
+    return bool(change.canary) and change.result in ON_TRIAL
 
 
 def to_abort(directory: Path) -> Decision:
@@ -136,7 +140,7 @@ def _is_open(decision: Decision, now: ConfigurationView | None) -> bool:
     """Return whether the configuration that a decision is about still waits for it."""
     if now is None or now.number != decision.change.number:
         return False
-    return bool(now.canary) if decision.step is Step.PROMOTE else now.result in {*ON_TRIAL, Result.PAUSED}
+    return _can_promote(now) if decision.step is Step.PROMOTE else now.result in {*ON_TRIAL, Result.PAUSED}
 
 
 def _refuse(decision: Decision, now: ConfigurationView | None) -> ConflictError:

@@ -13,6 +13,7 @@ from quaestor_actors.cli.commands.apply import change_here, yes_option
 from quaestor_actors.cli.commands.control import wait_options
 from quaestor_actors.cli.commands.host_by_host import Options, carry_out
 from quaestor_actors.cli.options import cluster_option, hosts_option
+from quaestor_actors.files import paths
 
 
 @click.command()
@@ -44,6 +45,9 @@ def rollback(
     _, past = history_of(directory.name)
     entry = entry_before(past) if number is None else entry_of(past, number)
     click.echo(f"configuration {entry.number}, {entry.how} by {entry.by}", err=True)
+    for link, release in entry.configuration.links.items():
+        if not paths.is_folder(release):
+            click.echo(f"its release {release} is gone, so members start from where {link} leads now", err=True)
     request = ConfigurationRequest(request_id="", by=user_name(), entry=entry.number)
     change_here(directory, request, options, former=entry.configuration)
     if changed := changed_since(entry.configuration):

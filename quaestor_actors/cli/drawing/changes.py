@@ -36,14 +36,15 @@ def change_lines(
         is_elsewhere: it is another host, where the commands must be run.
     """
     there = "there " if is_elsewhere else ""
+    trial = []
     if change is not None and change.result in ON_TRIAL and change.former is not None:
-        return [_trial(change, agents, now, there), *refusal_lines(refused)]
+        trial = [_trial(change, agents, now, there)]
     if change is not None and change.result == "paused":
         back = f"{there}`{quaestor('abort')}` brings back {change.former}"
         return [f"{change.differs}; correct the files, or {back}", *refusal_lines(refused)]
     if refused or change is None or not change.differs:
-        return refusal_lines(refused)
-    return [f"{change.differs}; {there}`{quaestor('apply')}` tries the files as they are"]
+        return [*trial, *refusal_lines(refused)]
+    return [*trial, f"{change.differs}; {there}`{quaestor('apply')}` tries the files as they are"]
 
 
 def refusal_lines(refused: Sequence[str]) -> list[str]:

@@ -131,7 +131,7 @@ def _lines(text: str, width: int | None) -> list[str]:
 def unchanged(file: str, doing: tuple[Action, ...]) -> str:
     """Return the remark on a configuration that is in force: whether the cluster has finished all actions for it."""
     if doing:
-        return f"{file}: in force, and the cluster is still carrying it out"
+        return f"{file}: the cluster has it, and is still carrying it out"
     return f"{file}: nothing would change"
 
 

@@ -1,7 +1,7 @@
 """Remembers the specifications from which running members were started, so that they can still be reached.
 
-A process that was started for another host name, with another certificate or for other services knows nothing of the
-new ones. A health check by the new specification would take a healthy member for a failed one.
+A process that was started for another host name, certificate, service or health check knows nothing of the new ones. A
+health check by the new specification would take a healthy member for a failed one.
 """
 
 from __future__ import annotations
@@ -50,6 +50,4 @@ def spec_to_reach(member: Member, spec: AgentSpec, configured: Mapping[str, str]
     incarnation, started = earlier.get(name, (0, spec))
     if member.fingerprint == configured.get(name) or incarnation != member.incarnation:
         return spec
-    return replace(
-        spec, host_name=started.host_name, use_tls=started.use_tls, tls=started.tls, service_names=started.service_names
-    )
+    return replace(started, exclude_from_registry=spec.exclude_from_registry)

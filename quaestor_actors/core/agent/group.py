@@ -336,7 +336,8 @@ class _Decision:
         if changed or has_new:
             self._run_again()
         failed = {MemberState.FAILED, MemberState.BACKING_OFF}
-        retry = [n for n in changed if self._members[n].state in failed or self._members[n].completed]
+        down = (self._members[name] for name in changed)
+        retry = [m.member_id for m in down if m.state in failed or m.completed or m.has_failed_run]
         self._apply(retry, StartRequested(reason="its configuration changed"))
 
     def _member_fact(self, event: MemberFact) -> None:
@@ -426,6 +427,10 @@ class _Decision:
     def _handle_notice(self, notice: Notice) -> None:
         if self._group.phase not in {Phase.RUNNING, Phase.WAITING}:
             return
+        change, member = self._group.trial, self._members[notice.member_id]
+        if change.is_had_by(member) and (not isinstance(notice, MemberDone) or change.has_ended_early(member)):
+            self._handle_failed_trial(notice)
+            return
         match notice:
             case RestartDue():
                 self._restart_due(notice)
@@ -436,6 +441,12 @@ class _Decision:
                 self._member_done(notice)
             case _:
                 assert_never(notice)
+
+    def _handle_failed_trial(self, notice: Notice) -> None:
+        """Keep the failure of a specification on trial away from the members that have the last good one."""
+        if isinstance(notice, RestartDue) and notice.member_id not in self._group.held:
+            tried = (n for n in self._companions(notice.member_id) if self._group.trial.is_had_by(self._members[n]))
+            self._restart_with(notice.member_id, list(tried))
 
     def _restart_due(self, notice: RestartDue) -> None:
         if notice.member_id in self._group.held:
@@ -451,11 +462,13 @@ class _Decision:
                 self._apply([notice.member_id], own)
                 self._give_up(f"{notice.member_id}: {notice.reason}; {within}")
                 return
-        companions = self._companions(notice.member_id)
+        self._restart_with(notice.member_id, self._companions(notice.member_id))
+
+    def _restart_with(self, name: str, companions: list[str]) -> None:
         if not companions:
             return
-        self._group = replace(self._group, held=self._group.held | {notice.member_id} | frozenset(companions))
-        reason = f"restarted with {notice.member_id} ({self._rules.strategy.value})"
+        self._group = replace(self._group, held=self._group.held | {name} | frozenset(companions))
+        reason = f"restarted with {name} ({self._rules.strategy.value})"
         self._apply(reversed(companions), ReplaceRequested(reason=reason))
 
     def _companions(self, name: str) -> list[str]:
@@ -637,7 +650,9 @@ class _Decision:
     def _take_on(self, names: Iterable[str]) -> None:
         """Give members the new specification; their processes end now, or they have none."""
         if names := list(names):
-            self._use_trial(trial.take(self._group.trial, names, self._now, is_proven=False))
+            change = trial.take(self._group.trial, names, self._now, is_proven=False)
+            up = (n for n in names if self._rules.probed and n in self._members and self._members[n].state in UP)
+            self._use_trial(replace(change, served=change.served.union(up)))
             self._await_offers(names)
 
     def _start_with(self, goals: Mapping[str, str]) -> None:

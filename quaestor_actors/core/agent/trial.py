@@ -46,6 +46,8 @@ class Trial:
     """The members that have to run with the new specification already, each with the time from which on."""
     attempts: Mapping[str, float] = field(default_factory=lambda: MappingProxyType({}))
     """Those of them that have not proven it yet."""
+    served: frozenset[str] = frozenset()
+    """Members whose previous process passed its health check, and had to stop first. The new one must serve, too."""
     is_proven: bool = False
     """Whether a member has served with it for the settling time."""
     stopped: str = ""
@@ -73,7 +75,7 @@ class Trial:
     @property
     def keeps_former_check(self) -> bool:
         """Whether members are checked as before. If processes change, too, the successor shows that its check works."""
-        is_over = self.is_proven and self.stage is Stage.REPLACE
+        is_over = self.is_proven and self.stage is Stage.REPLACE and self.most is None
         return self.has_new_check and bool(self.former) and not is_over and not self.replaces
 
     @property
@@ -95,6 +97,10 @@ class Trial:
     def is_had_by(self, member: Member) -> bool:
         """Return whether a member runs with the new specification, and that is a change for it."""
         return self.changes(member.member_id) and member.fingerprint == self.goal[member.member_id]
+
+    def has_ended_early(self, member: Member) -> bool:
+        """Return whether a new process has ended normally, although it had to prove the change by serving."""
+        return member.completed and member.member_id in self.served and member.member_id in self.attempts
 
     def left(self) -> list[str]:
         """Return the members that have still to take on the new specification, now or at a later stage."""
@@ -128,6 +134,7 @@ def begin(before: Trial, members: Mapping[str, Member], offered: Trial, now: flo
         released=before.released | offered.released,
         taken=MappingProxyType({n: now if is_promoted else at for n, at in before.taken.items() if n in offered.goal}),
         attempts=before.attempts,
+        served=before.served,
         is_proven=before.is_proven,
         stopped=before.stopped or offered.stopped,
     )
@@ -273,7 +280,8 @@ def _find_failures(trial: Trial, members: Mapping[str, Member]) -> Iterator[tupl
         member = members.get(name)
         if member is None or not trial.is_had_by(member) or not (is_watched or name in trial.attempts):
             continue
-        if failure := find_failure(member, since) or (member.reason if member.state is MemberState.FAILED else ""):
+        has_ended = member.state is MemberState.FAILED or trial.has_ended_early(member)
+        if failure := find_failure(member, since) or (member.reason if has_ended else ""):
             yield name, failure
 
 

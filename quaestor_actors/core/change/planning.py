@@ -79,7 +79,7 @@ def plan_change(
             return Planned(plan=Plan(refusal="this change cannot have a canary, because it has to stop members early"))
         if change is not None and change.canary is not None and canary not in {None, change.canary}:
             detail = f"members of each agent: {change.canary} -> {canary}"
-            direct = Plan(actions=(*direct.actions, Action(subject="canary", verb="change", detail=detail)))
+            direct = Plan(actions=(*direct.actions, Action(subject=plan.CANARY, verb="change", detail=detail)))
         return Planned(plan=_add_digest(direct, current, new), steps=steps)
     old = current if change is None or change.former is None else _place(change.former, members)
     undone = () if old is current else direct.actions
@@ -282,7 +282,7 @@ class _Planner:
             effect = NOT_UNDONE
         elif old is not None and old.floating is not None:
             effect = "it stops on all hosts when the coordinator has the change"
-        elif old is not None and name not in self._after:
+        elif old is not None and name not in self._after and old.process_count and name not in self._old.one_off_steps:
             added = (agent for other, agent in self._tried.items() if other not in self._before)
             effect = next(
                 (f"{TWO_PROCESSES}, as {a.agent_type} starts first" for a in added if has_same_program(old, a)), ""

@@ -22,6 +22,9 @@ _FIXED: Final = {
 }
 """Settings that cannot change while the cluster runs: their fields, and their names for people."""
 
+CANARY: Final = "canary"
+"""The subject of the action that gives the configuration on trial another number of canaries."""
+
 _LISTED: Final = 3
 """As many members that change alike have a line for each."""
 

@@ -421,7 +421,8 @@ class Changes:
     def keep_files_out(self) -> None:
         """Note that the files have changed, and wait for an operator."""
         if (entry := self._entry_in_force or self._entry) is not None:
-            self.differs = f"the files have changed since configuration {entry.number}, which stays in force"
+            stays = ", which stays in force" if entry.result is Result.GOOD or self.change is None else ""
+            self.differs = f"the files have changed since configuration {entry.number}{stays}"
 
     def _go_back(self, result: Result, reason: str) -> ClusterSpec | None:
         scaled = None if self.change is None else self.change.former
