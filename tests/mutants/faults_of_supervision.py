@@ -221,7 +221,7 @@ FAULTS_OF_SUPERVISION = (
     Fault(
         name="members that restart together are forgotten",
         file="core/agent/group.py",
-        old="held=self._group.held | {notice.member_id} | frozenset(companions))",
+        old="held=self._group.held | {name} | frozenset(companions))",
         new="held=self._group.held)",
         tests=_MEMBERS,
     ),
