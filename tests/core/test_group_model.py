@@ -171,6 +171,7 @@ class GroupMachine(RuleBasedStateMachine):
         again = WAITING | {MemberState.PENDING}
         kept = [(name, old, after.members[name]) for name, old in before.members.items() if name in after.members]
         failed = [name for name, old, new in kept if new.failures > old.failures and new.state in again and new.wanted]
+        failed = [name for name in failed if not before.trial.is_had_by(before.members[name])]
         alone = self.kept_by.strategy is Strategy.ONE_FOR_ONE
         counted = failed if alone else [name for name in failed if name not in before.held][:1]
         self.restarts += [self.now for _ in counted]
@@ -344,7 +345,7 @@ class GroupMachine(RuleBasedStateMachine):
 
     @rule(name=names, force=st.booleans())
     def stop_by_hand(self, name: str, force: bool) -> None:  # noqa: FBT001 - by name
-        if name in self.group.members:
+        if name in self.group.configured:
             self.stopped_by_hand.add(name)
         self.feed(MemberFact(member_id=name, fact=StopRequested(reason="by hand", force=force)))
 
