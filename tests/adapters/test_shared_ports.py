@@ -12,7 +12,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 
@@ -23,6 +23,7 @@ from support.health_watching import Watching
 from support.plain_servers import OFTEN_S, Probing, command, http, tcp
 from support.ports import free_port
 from support.sharing_server import Kind, SharingProcess, process_id
+from support.waiting import PATIENCE_S
 
 from quaestor_actors.adapters.connections.process_relay import ProcessRelay
 from quaestor_actors.adapters.connections.tls import channel_credentials
@@ -253,3 +254,20 @@ def test__process_of_another_user__the_reason_names_what_is_hidden() -> None:
             reason = pool.submit(obstacle, process, port).result(timeout=60)
     hidden = f"/proc/{process.pid}/fd: Permission denied"
     assert reason == f"the port is in use, and the cluster cannot see by which process: {hidden}"
+
+
+@pytest.mark.parametrize("rounds", range(5))
+def test__relay_closes_while_it_accepts__no_connection_stays_open(pair, rounds):
+    async def connect_and_close():
+        async with ProcessRelay(pair.ids[Health.SERVING], "127.0.0.1", pair.ports[Kind.HTTP]) as relay:
+            client.connect(("127.0.0.1", relay.port))
+            for _ in range(rounds):
+                await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        # The end of the stream, or a reset if the relay never accepted.
+        with suppress(ConnectionResetError):
+            assert client.recv(1) == b""
+
+    with socket.socket() as client:
+        client.settimeout(PATIENCE_S)
+        asyncio.run(connect_and_close())

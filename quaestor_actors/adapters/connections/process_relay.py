@@ -76,9 +76,15 @@ class ProcessRelay:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Close the port and all connections."""
-        self._server.close()
-        for task in self._tasks:
-            task.cancel()
+        # asyncio takes three rounds of its loop to set up an accepted connection, and loses it if the server closes.
+        asyncio.get_running_loop().remove_reader(self._server.sockets[0])
+        try:
+            for _ in range(3):
+                await asyncio.sleep(0)
+        finally:
+            self._server.close()
+            for task in self._tasks:
+                task.cancel()
         if self._tasks:
             await asyncio.wait(self._tasks)
 
