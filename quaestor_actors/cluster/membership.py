@@ -510,7 +510,10 @@ class Membership:
             now = boot_clock()
             at = self._terms.look(now)
             for request in self.outbox.pending:
-                if request.lead is not None and now >= request.lead.until:
+                due = inf if request.lead is None else self._terms.find_answer_deadline(request.lead)
+                if now < due:
+                    at = min(at, due)
+                else:
                     # Otherwise the work would outlive its term, and the process would end.
                     request.fail("etcd", "the term has ended before the answer, and the request may have taken effect")
             if self.view.leader is not None:

@@ -151,6 +151,10 @@ class Terms:
                 self._last.stop_why = self._last.stop_why or failure
             self._confirm_if_stopped()
 
+    def find_answer_deadline(self, lead: Lead) -> float:
+        """Return until when the work of a term may wait for the daemon. If asked to end, it has no time afterwards."""
+        return lead.until - self._margin_s if lead.stop_why else lead.until
+
     def look(self, now: float) -> float:
         """Notice the ends of terms, and return when the next look is due.
 

@@ -120,6 +120,13 @@ def test__work_that_was_asked_to_end_gets_no_margin(world: World) -> None:
         world.terms.look(105)
 
 
+def test__work_that_was_asked_to_end_stops_waiting_for_the_daemon_before_its_term_ends(world):
+    lead = world.lead(7, until=105)
+    assert world.terms.find_answer_deadline(lead) == 105
+    world.terms.stop("asked", token=7)
+    assert world.terms.find_answer_deadline(lead) == 105 - MARGIN_S
+
+
 def test__work_of_a_former_term_counts_as_long_as_it_runs(world: World) -> None:
     lead = world.lead(7, until=105)
     work = world.work(lead)
