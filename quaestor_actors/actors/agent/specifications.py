@@ -109,5 +109,6 @@ class Specifications:
             return self._former_probe_plan
         if spec is self.plan.spec:
             return self._probe_plan
+        # The rules are those of the current plan, whose timeout may be too short for the earlier check.
         earlier = probe_plan_of(replace(self.plan, spec=spec))
         return replace(earlier, timeout_s=spec.probe.timeout_s or earlier.timeout_s)

@@ -166,6 +166,7 @@ def _plan_again(this: Round, host: str, shown: Plan) -> Plan:
 def _check_canary(request: ConfigurationRequest, plan: Plan, before: TreeView | None) -> None:
     """Refuse a canary of a configuration that too many members have got already."""
     canary = canary_of(request.canary)
+    # Another number of canaries is no new configuration. An agent named `canary` has `changes` in its action.
     is_new = any(each.subject != CANARY or each.changes for each in plan.actions)
     if canary is None or is_new or before is None or before.change is None:
         return
