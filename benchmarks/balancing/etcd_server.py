@@ -13,7 +13,7 @@ from pathlib import Path
 from measure.follower import DeadlineError
 
 from balancing.deployed_balancer import HOST_NAME, free_port
-from quaestor_actors.config.checks.process import find_etcd
+from quaestor_actors.adapters.etcd.program import choose_etcd
 from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, etcd_arguments
 
 _START_DEADLINE_S = 20.0
@@ -27,12 +27,10 @@ def etcd_server(directory: Path) -> Iterator[int]:
     """Run an etcd of one member with its data in the directory; yields its port.
 
     Raises:
-        OSError: There is no etcd.
+        NoEtcdError: There is no etcd.
         DeadlineError: It does not serve in time.
     """
-    program = find_etcd(search_path=os.environ.get("PATH", os.defpath))
-    if program is None:
-        raise FileNotFoundError("there is no etcd: pip install 'quaestor-actors[etcd]'")
+    program = choose_etcd(directory / "data", search_path=os.environ.get("PATH", os.defpath)).path
     clients, peers = free_port(), free_port()
     member = EtcdMember(
         clients=EtcdListener(host=HOST_NAME, address=HOST_NAME, port=clients),

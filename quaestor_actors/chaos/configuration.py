@@ -26,7 +26,7 @@ from quaestor_actors.config.yaml.report import Report
 from quaestor_actors.config.yaml.values import is_null
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
 from quaestor_actors.errors import ConfigError, OperationError
-from quaestor_actors.files.etcd_program import find_etcd
+from quaestor_actors.files.etcd_program import find_any_etcd
 from quaestor_actors.serving import ports
 
 ENDED_JOBS = "ended-jobs"
@@ -117,7 +117,7 @@ def make_copy(original: Path | None, folder: Path, *, name: str, environ: Mappin
     spec = loaded.spec
     _refuse_foreign_etcd(spec, found)
     has_etcd = any(agent.agent_type == KEY_VALUE_STORE for agent in spec.agents)
-    program = find_etcd(search_path=environ.get("PATH", os.defpath)) if has_etcd_client() else None
+    program = find_any_etcd(search_path=environ.get("PATH", os.defpath)) if has_etcd_client() else None
     adds_etcd = original is None and not has_etcd and program is not None
     editor = _Editor(spec, found, folder)
     root = _with_included(_read(leading_file(found, CLUSTER_FILE), environ), loaded.included, environ)

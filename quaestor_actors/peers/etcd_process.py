@@ -13,6 +13,7 @@ import sys
 from collections.abc import Iterable
 from typing import NamedTuple, NoReturn
 
+from quaestor_actors.adapters.etcd.sockets import remove_dead_sockets
 from quaestor_actors.core.etcd.faults import careful_arguments
 from quaestor_actors.files import running_code
 from quaestor_actors.files.etcd_program import version_of
@@ -47,13 +48,15 @@ class EtcdPlan(NamedTuple):
     """Its files begin with that."""
     module: str
     """The module that becomes this etcd."""
+    data: str
+    """Its data directory."""
     arguments: tuple[str, ...] = ()
     """Those of the module, after the pid of its parent and the program."""
     is_adopted: bool = False
     """Whether the daemon's parent becomes its parent, so that it outlives the daemon."""
 
 
-ALONE = EtcdPlan(ALONE_NAME, "quaestor_actors.peers.etcd_process")
+ALONE = EtcdPlan(ALONE_NAME, "quaestor_actors.peers.etcd_process", ALONE_NAME)
 
 
 def fork_etcd(program: str) -> int:
@@ -136,6 +139,7 @@ def become(program: str, arguments: Iterable[str], *, checks: bool = True) -> No
     environment |= LOG
     if checks:
         environment |= NEW_CHECKS if version >= NEW_SINCE else CHECKS
+    remove_dead_sockets(command)
     os.execve(program, command, environment)  # noqa: S606 - it needs no shell
 
 

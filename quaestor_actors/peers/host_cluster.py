@@ -59,7 +59,7 @@ class HostCluster:
         """The way to the other hosts; None: it is not open yet."""
         self._name = f"etcd-{this[1]}"
         self._data = HostData(self._name)
-        etcd = EtcdPlan(self._name, "quaestor_actors.peers.host_etcd", is_adopted=True)
+        etcd = EtcdPlan(self._name, "quaestor_actors.peers.host_etcd", str(self._data.etcd), is_adopted=True)
         self.etcd = OwnEtcd(running_etcd(self._name), etcd, spec_of_hosts(this))
         self.etcd.begin()
         self.members = HostMembers(this, self._data)

@@ -14,8 +14,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from quaestor_actors.adapters.etcd.program import choose_etcd
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
-from quaestor_actors.files.etcd_program import find_newest_etcd
+from quaestor_actors.core.etcd.choice import NoEtcdError
 from quaestor_actors.peers.etcd_process import ALONE_NAME, fork_etcd
 from quaestor_actors.peers.folder import DaemonFolder, has_socket
 
@@ -26,9 +27,12 @@ SETTLED_S = 2.0
 
 
 def start_etcd() -> int | None:
-    """Start etcd, and return its pid; None: this machine has none."""
-    program = find_newest_etcd(search_path=os.environ.get("PATH", os.defpath))
-    return None if program is None else fork_etcd(program)
+    """Start etcd, and return its pid; None: it cannot start. The daemon then tries again, and tells its members why."""
+    try:
+        program = choose_etcd(Path(ALONE_NAME), search_path=os.environ.get("PATH", os.defpath))
+    except (NoEtcdError, OSError):
+        return None
+    return fork_etcd(program.path)
 
 
 def keep_running(

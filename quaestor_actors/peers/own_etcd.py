@@ -15,11 +15,12 @@ import time
 from pathlib import Path
 
 from quaestor_actors import system_calls
+from quaestor_actors.adapters.etcd.program import choose_etcd
 from quaestor_actors.adapters.machine.disk_faults import fault_of
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
+from quaestor_actors.core.etcd.choice import NoEtcdError
 from quaestor_actors.core.location import UNIX_SCHEME
 from quaestor_actors.core.spec import StoreSpec
-from quaestor_actors.files.etcd_program import find_newest_etcd
 from quaestor_actors.peers.etcd_care import EtcdCare
 from quaestor_actors.peers.etcd_process import ALONE, EtcdPlan, spawn_etcd
 
@@ -80,17 +81,14 @@ class OwnEtcd:
             self._watch(self._pid)
 
     def start(self) -> str:
-        """Start etcd, unless it runs or is about to; return the reason, with the remedy, if this machine has none."""
+        """Start etcd, unless it runs or is about to; return the reason, with the remedy, if no etcd may run."""
         if self._pid is not None or self._restarting is not None:
             return ""
-        program = find_newest_etcd(search_path=os.environ.get("PATH", os.defpath))
-        if program is None:
-            return (
-                "this machine has no etcd: install it, or quaestor-actors[etcd] which brings it, or name one that runs "
-                "elsewhere"
-            )
         try:
-            self._pid = spawn_etcd(program, self.plan)
+            program = choose_etcd(Path(self.plan.data), search_path=os.environ.get("PATH", os.defpath))
+            self._pid = spawn_etcd(program.path, self.plan)
+        except NoEtcdError as error:
+            return str(error)
         except OSError as error:
             self._restart(f"it does not start: {error.strerror}")
         else:

@@ -1,17 +1,15 @@
-"""The peers daemon runs the newest etcd of the machine, in the way that its version needs."""
+"""The peers daemon runs etcd in the way that its version needs."""
 
 from __future__ import annotations
 
 import os
 import shutil
+import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-from support.etcd import program
-
-from quaestor_actors.files.etcd_program import find_newest_etcd
 
 
 def install(folder: Path, version: str) -> str:
@@ -29,21 +27,6 @@ def install(folder: Path, version: str) -> str:
     path = folder / "etcd"
     subprocess.run(["gcc", "-x", "c", "-", "-o", str(path)], input=source, text=True, check=True)
     return str(path)
-
-
-@pytest.mark.skipif(shutil.which("gcc") is None, reason="there is no C compiler")
-def test__the_newest_etcd_is_found_wherever_it_is(tmp_path: Path) -> None:
-    older, newer = install(tmp_path / "older", "3.4.23"), install(tmp_path / "newer", "99.10.1")
-    packaged = str(program("etcd"))
-    assert find_newest_etcd(search_path=str(Path(older).parent)) == packaged
-    assert find_newest_etcd(search_path=f"/nowhere:{Path(newer).parent}:{Path(older).parent}") == newer
-
-
-def test__a_script_named_etcd_does_not_count(tmp_path: Path) -> None:
-    script = tmp_path / "etcd"
-    script.write_text("#!/bin/sh\necho etcd Version: 99.0.0\n")
-    script.chmod(0o755)
-    assert find_newest_etcd(search_path=str(tmp_path)) == str(program("etcd"))
 
 
 NEEDS_CARE = "--backend-batch-interval=1000h"
@@ -70,3 +53,21 @@ def test__etcd_gets_what_its_version_knows(tmp_path: Path, version: str, check: 
     assert "--name=a" in told
     assert (NEEDS_CARE in told) is is_careful
     assert "ETCD_DATA_DIR=of another etcd" not in told
+
+
+def test__sockets_of_a_killed_etcd_are_removed_and_nothing_else(tmp_path: Path) -> None:
+    (tmp_path / "file:4").touch()
+    arguments = [
+        "--listen-client-urls=unix://dead:1,unixs://live:3,unix://file:4",
+        "--listen-peer-urls",
+        "unix://dead:2",
+    ]
+    start = f"from quaestor_actors.peers.etcd_process import become; become('/bin/true', {arguments!r})"
+    for name in ("dead:1", "dead:2"):
+        with socket.socket(socket.AF_UNIX) as dead:
+            dead.bind(str(tmp_path / name))
+    with socket.socket(socket.AF_UNIX) as live:
+        live.bind(str(tmp_path / "live:3"))
+        live.listen()
+        subprocess.run([sys.executable, "-c", start], cwd=tmp_path, capture_output=True, check=True)
+    assert {each.name for each in tmp_path.iterdir()} == {"live:3", "file:4"}

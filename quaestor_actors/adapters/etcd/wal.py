@@ -1,4 +1,4 @@
-"""Reads an etcd's write-ahead log: which member of which cluster has written it, and whether there was ever a leader.
+"""Reads an etcd's write-ahead log: who has written it, with which version, and whether there was ever a leader.
 
 The format is the same in etcd 3.4 to 3.6 (`server/storage/wal`): records, each a protobuf message behind its length.
 The first two are a checksum and the identity.
@@ -6,11 +6,15 @@ The first two are a checksum and the identity.
 
 from __future__ import annotations
 
+import mmap
+import re
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from quaestor_actors.core.etcd.faults import Version, numbers
 from quaestor_actors.core.etcd.joining import DataOwner
 
 if TYPE_CHECKING:
@@ -25,6 +29,13 @@ _LENGTH: Final = (1 << 56) - 1
 """The bits of a record's length; the bits above them count its padding."""
 _FOUNDING_TERM: Final = 1
 """The term of the entries with which each founder of a cluster begins its log, before there is a leader."""
+_VERSION_PATH: Final = b"/0/version"
+"""Until 3.5, the request that sets the cluster's version writes this key of the v2 store."""
+_VERSION_FIELD: Final = 1300
+"""From 3.6 on it is a request with this field, `cluster_version_set`."""
+_VERSION_MARKS: Final = re.compile(_VERSION_PATH + rb"|\xa2\x51")
+"""Either request has one of these byte strings, and few others have. Decoding all records would take seconds."""
+_VERSION_BYTES: Final = 128
 
 _MORE: Final = 128
 
@@ -47,12 +58,44 @@ def has_had_leader(folder: Path) -> bool:
         return True
 
 
+def read_log_version(directory: Path) -> Version:
+    """Return the minor version that the newest file of a log last gives its cluster; empty: it gives none.
+
+    Raises:
+        OSError: the file cannot be read.
+    """
+    version: Version = ()
+    # There may be no file, and the last record may be torn.
+    with (
+        suppress(FileNotFoundError, ValueError, struct.error, IndexError),
+        max(directory.glob("*.wal")).open("rb") as stream,
+        mmap.mmap(stream.fileno(), 0, access=mmap.ACCESS_READ) as content,
+    ):
+        for record in _records(content):
+            if len(record) < _VERSION_BYTES and _VERSION_MARKS.search(record):
+                version = numbers(_read_version(record).decode("ascii", "ignore"))[:2] or version
+    return version
+
+
+def _read_version(record: bytes) -> bytes:
+    """Return the version that a record gives the cluster; empty: it is another record."""
+    fields = _fields(record)
+    request = _fields(_bytes_in(_fields(_bytes_in(fields, 3)), 4)) if fields.get(1) == _ENTRY else {}
+    if request.get(3) == _VERSION_PATH and request.get(2) == b"PUT":
+        return _bytes_in(request, 4)
+    return _bytes_in(_fields(_bytes_in(request, _VERSION_FIELD)), 1)
+
+
+def _bytes_in(fields: dict[int, int | bytes], number: int) -> bytes:
+    return value if isinstance(value := fields.get(number), bytes) else b""
+
+
 def _head(file: Path) -> bytes:
     with file.open("rb") as stream:
         return stream.read(_MAX_BYTES)
 
 
-def _records(head: bytes) -> Iterator[bytes]:
+def _records(head: bytes | mmap.mmap) -> Iterator[bytes]:
     """Yield the records; the file is filled with zeros behind the last one.
 
     Raises:

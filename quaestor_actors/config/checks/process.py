@@ -18,7 +18,7 @@ from quaestor_actors.core.member.limits import Controller
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, UNLIMITED
 from quaestor_actors.files import bounded
 from quaestor_actors.files.bounded import UnresponsiveError
-from quaestor_actors.files.etcd_program import find_etcd
+from quaestor_actors.files.etcd_program import advise_installation, find_any_etcd
 from quaestor_actors.files.folder_names import current_folder, followed
 from quaestor_actors.files.paths import absolute, is_file, is_folder, require_answer
 
@@ -75,7 +75,7 @@ def check_executable(
         if agent.agent_type != KEY_VALUE_STORE:
             report.fault(place, _missing_message(agent.agent_type))
             return None
-        if etcd := find_etcd(search_path=search_path):
+        if etcd := find_any_etcd(search_path=search_path):
             return Program(path=etcd)
         report.lack(place, _missing_message(agent.agent_type))
         return _missing_program([], "etcd", search_path)
@@ -116,8 +116,7 @@ def _missing_program(candidates: list[str], name: str, search_path: str) -> Prog
 
 def _missing_message(agent_type: str) -> str:
     if agent_type == KEY_VALUE_STORE:
-        remedy = "run `pip install 'quaestor-actors[etcd]'`, or set processCount: 0 for an external etcd"
-        return f"missing; name an etcd, {remedy}"
+        return f"this machine has no etcd: {advise_installation()}; for an external etcd, set processCount: 0"
     without = {name.lower(): name for name in (LOAD_BALANCER, KEY_VALUE_STORE)}
     close = get_close_matches(agent_type.lower(), without, n=1)
     return f"missing (did you mean the agent type {without[close[0]]}?)" if close else "missing; name the program"

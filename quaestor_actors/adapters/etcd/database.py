@@ -1,0 +1,68 @@
+"""Reads from etcd's database which version of etcd it belongs to.
+
+The file is a bbolt database: two header pages, of which the later one names the root of a tree of buckets. Each bucket
+is a tree of pages, or has its only page inside its own entry. Numbers have the machine's byte order.
+"""
+
+from __future__ import annotations
+
+import mmap
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from quaestor_actors.core.etcd.faults import Version, numbers
+
+_HEADER: Final = struct.Struct("=16xI4xI4xQ24xQ")
+"""Of a header page: the magic number, the size of pages, the root page, the number of the transaction."""
+_MAGIC: Final = 0xED0CDAED
+_PAGE: Final = struct.Struct("=8xHH4x")
+"""The beginning of each page: its kind, and the number of its elements."""
+_BRANCH: Final = 1
+_BRANCH_ELEMENT: Final = struct.Struct("=8xQ")
+_LEAF_ELEMENT: Final = struct.Struct("=4xIII")
+"""The distance from the element to its key, and the sizes of the key and of the value behind it."""
+_BUCKET: Final = struct.Struct("=Q8x")
+_WITH_TERM: Final = (3, 5)
+"""The first version that stores the term. It also does so in a cluster with older members."""
+
+
+def read_database_version(file: Path) -> Version:
+    """Return the oldest minor version that may open a database; empty: it is missing, damaged, or does not tell.
+
+    Raises:
+        OSError: the file cannot be read.
+    """
+    try:
+        with file.open("rb") as stream, mmap.mmap(stream.fileno(), 0, access=mmap.ACCESS_READ) as content:
+            cluster, meta = _read_buckets(content, b"cluster", b"meta")
+    except (FileNotFoundError, ValueError, struct.error, OverflowError, RecursionError):
+        return ()
+    stored = (cluster.get(b"clusterVersion", b""), meta.get(b"storageVersion", b""))
+    versions = [numbers(each.decode("ascii", "ignore"))[:2] for each in stored]
+    return max([*versions, _WITH_TERM if b"term" in meta else ()])
+
+
+def _read_buckets(content: mmap.mmap, *names: bytes) -> list[dict[bytes, bytes]]:
+    _, page_size, _, _ = _HEADER.unpack_from(content)
+    headers = (_HEADER.unpack_from(content, at) for at in (0, page_size))
+    _, root = max((transaction, page) for magic, _, page, transaction in headers if magic == _MAGIC)
+
+    def walk(source: mmap.mmap | bytes, start: int) -> Iterator[tuple[bytes, bytes]]:
+        kind, count = _PAGE.unpack_from(source, start)
+        for number in range(count):
+            at = start + _PAGE.size + number * _LEAF_ELEMENT.size
+            if kind == _BRANCH:
+                yield from walk(content, _BRANCH_ELEMENT.unpack_from(source, at)[0] * page_size)
+            else:
+                distance, key_size, value_size = _LEAF_ELEMENT.unpack_from(source, at)
+                value_at = at + distance + key_size
+                yield source[at + distance : value_at], source[value_at : value_at + value_size]
+
+    def read_bucket(entry: bytes) -> dict[bytes, bytes]:
+        (page,) = _BUCKET.unpack_from(entry)
+        return dict(walk(content, page * page_size) if page else walk(entry, _BUCKET.size))
+
+    buckets = dict(walk(content, root * page_size))
+    return [read_bucket(buckets[name]) if name in buckets else {} for name in names]
