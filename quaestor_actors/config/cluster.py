@@ -19,6 +19,7 @@ from quaestor_actors.config.checks.cookie_file import check_cookie_file
 from quaestor_actors.config.checks.dependencies import check_dependencies
 from quaestor_actors.config.checks.etcd_certificates import check_etcd_certificates
 from quaestor_actors.config.checks.job import check_job, check_job_count
+from quaestor_actors.config.checks.open_etcd import warn_of_open_etcd
 from quaestor_actors.config.checks.ports import Claim, check_claims, check_port_count, claims_of, on_this_machine
 from quaestor_actors.config.checks.probing import check_probe, warn_of_switch
 from quaestor_actors.config.checks.process import (
@@ -193,6 +194,7 @@ def load_cluster(
     here = [agent for agent in agents if agent.is_here]
     warn_of_loopback(here, own_host=_own_etcd_host(etcd, context.hosts), stores=stores, report=report)
     spec = _cluster_spec(section, specs, balancer.spec if balancer and balancer.agent.is_here else None, stores)
+    warn_of_open_etcd(spec, agents, environ, report)
     read, reports = [file], [report]
     if balancer is not None:
         read += [balancer.file] if files.has(balancer.file) else []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 from dataclasses import dataclass, field
 
 UNIX_SCHEME = "unix:"
@@ -19,6 +20,14 @@ def split_address(address: str) -> tuple[str, int]:
     """Return the host and the port of a text that `join_address` has made."""
     host, _, port = address.rpartition(":")
     return host.strip("[]"), int(port)
+
+
+def is_loopback(host: str) -> bool:
+    """Tell whether a name or an address is a loopback one, judged by its text alone."""
+    try:
+        return host.lower() == "localhost" or ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)

@@ -188,7 +188,7 @@ def test__etcd__names_of_hosts__become_addresses(tmp_path: Path, monkeypatch: py
         assert f"--listen-client-urls=http://{own}:2379" in found.arguments
         assert "10.0.0.3:2379=http://10.0.0.3:2380" in found.arguments
         assert loaded.spec.stores[0].endpoints == tuple((host, 2379) for host in (own, *others))
-        assert loaded.warnings == ()
+        assert ["open to the network" in each for each in loaded.warnings] == [True]
 
 
 def test__etcd_of_other_hosts__is_only_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -199,7 +199,7 @@ def test__etcd_of_other_hosts__is_only_used(tmp_path: Path, monkeypatch: pytest.
     store = loaded.spec.agents[0]
     assert (store.process_count, store.executable, store.members) == (0, None, {})
     assert loaded.spec.stores[0].endpoints == (("10.0.0.1", 2379), ("10.0.0.2", 2379), ("10.0.0.3", 2379))
-    assert loaded.warnings == ()
+    assert ["open to the network" in each for each in loaded.warnings] == [True]
 
 
 def test__external_etcd__may_run_on_unknown_hosts(tmp_path: Path) -> None:

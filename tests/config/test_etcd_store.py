@@ -90,7 +90,7 @@ def test__key_value_store__of_the_original_project__starts_as_written(tmp_path: 
     assert agent.arguments == "--name x --listen-client-urls http://{HostName}:{Port}"
     assert (agent.host_name, agent.ports, agent.startup_deadline_s) == ("192.0.2.7", (2379,), 8.0)
     assert loaded.spec.stores == (StoreSpec(endpoints=(("192.0.2.7", 2379),)),)
-    assert loaded.warnings == ()
+    assert ["open to the network" in each for each in loaded.warnings] == [True]
 
 
 def test__key_value_store__started_as_written_without_ports__has_etcd_s_default_port(tmp_path: Path) -> None:

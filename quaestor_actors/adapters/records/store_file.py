@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -11,9 +10,9 @@ from typing import NamedTuple
 
 from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME
 from quaestor_actors.core.environment import STORE_USER_VARIABLE
-from quaestor_actors.core.etcd.flags import is_derived
+from quaestor_actors.core.etcd.agent import keeps_etcd
 from quaestor_actors.core.location import ClientTls
-from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec, StoreSpec
+from quaestor_actors.core.spec import ClusterSpec, StoreSpec
 
 NAME = "stores.json"
 
@@ -55,22 +54,11 @@ def text_of(spec: ClusterSpec, environ: Mapping[str, str]) -> bytes:
     document = {
         "stores": stores,
         "has_other_hosts": spec.has_other_hosts,
-        "keeps_etcd": any(map(_is_managed_etcd, spec.agents)),
+        "keeps_etcd": keeps_etcd(spec),
         "services": services,
         "host": own if spec.has_other_hosts else None,
     }
     return json.dumps(document).encode()
-
-
-def _is_managed_etcd(agent: AgentSpec) -> bool:
-    """Return whether an agent is an etcd that its cluster starts with arguments of its own, here or on another host."""
-    if agent.agent_type != KEY_VALUE_STORE or not agent.process_count:
-        return False
-    try:
-        return agent.executable is None or is_derived(shlex.split(agent.arguments))
-    except ValueError:
-        # A quote is not closed. The start itself reports that.
-        return False
 
 
 def read(directory: Path) -> ClusterStores | None:

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.certificate import MAX_BYTES
-from quaestor_actors.core.etcd.flags import flag_of, flags_of
-from quaestor_actors.core.placeholders import filled
+from quaestor_actors.core.etcd.agent import read_flags
 from quaestor_actors.files.folder_names import current_folder
 from quaestor_actors.files.pem import PemFault, UnusablePemError, authorities_of, has_strict_form, identity_of
 from quaestor_actors.files.secret_file import UNCHECKED, load_secret
@@ -38,16 +36,9 @@ def check_etcd_certificates(spec: AgentSpec, place: Place, report: Report) -> No
         place: the place of the arguments in the file.
         report: takes the faults.
     """
-    flags = _flags(spec)
+    flags = read_flags(spec)
     for flag, problem in _problems(flags, folder=spec.working_directory or str(current_folder())):
         report.lack(place, f"{flags[flag]} of --{flag} {problem}")
-
-
-def _flags(spec: AgentSpec) -> dict[str, str]:
-    """Return the values of flags by name. As for etcd, arguments take precedence over the environment."""
-    variables = {flag: value for name, value in spec.environment if (flag := flag_of(name)) is not None}
-    words = (filled(word, host_name=spec.host_name, port=None) for word in shlex.split(spec.arguments))
-    return variables | flags_of(words)
 
 
 def _problems(flags: dict[str, str], *, folder: str) -> Iterator[tuple[str, str]]:

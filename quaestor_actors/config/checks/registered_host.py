@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import ipaddress
 from typing import TYPE_CHECKING
+
+from quaestor_actors.core.location import is_loopback
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -40,14 +41,6 @@ def warn_of_loopback(
             place = agent.section.entries["hostName"].value if "hostName" in agent.section.entries else agent.type_place
             message = f"other machines would look for {host} on themselves; set hostName"
             report.warn(place, message)
-
-
-def is_loopback(host: str) -> bool:
-    """Tell whether a name or an address is a loopback one, judged by its text alone."""
-    try:
-        return host.lower() == "localhost" or ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return False
 
 
 def is_registered(agent: AgentSection) -> bool:

@@ -1,0 +1,42 @@
+"""What the `KeyValueStore` agent says about the etcd of a cluster. Each host has the agent, even one without etcd."""
+
+from __future__ import annotations
+
+import shlex
+
+from quaestor_actors.core.etcd.flags import flag_of, flags_of, is_derived
+from quaestor_actors.core.placeholders import filled
+from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
+
+
+def find_etcd_agent(spec: ClusterSpec) -> AgentSpec | None:
+    """Return the agent that names or runs the etcd of a cluster; None: there is none."""
+    return next((agent for agent in spec.agents if agent.agent_type == KEY_VALUE_STORE), None)
+
+
+def keeps_etcd(spec: ClusterSpec) -> bool:
+    """Return whether a cluster starts its etcd with arguments of its own, on this host or on others."""
+    agent = find_etcd_agent(spec)
+    if agent is None:
+        return False
+    # `process_count` is that of this host. An external etcd has no `hosts` in its specification.
+    return bool(agent.hosts) or (agent.process_count > 0 and (agent.executable is None or is_derived(_split(agent))))
+
+
+def read_flags(agent: AgentSpec) -> dict[str, str]:
+    """Return the values of etcd's flags by name. As for etcd, arguments take precedence over the environment."""
+    port = next(iter(agent.ports), None)
+    variables = {
+        flag: filled(value, host_name=agent.host_name, port=port)
+        for name, value in (*agent.secrets, *agent.environment)
+        if (flag := flag_of(name)) is not None
+    }
+    return variables | flags_of(filled(word, host_name=agent.host_name, port=port) for word in _split(agent))
+
+
+def _split(agent: AgentSpec) -> list[str]:
+    try:
+        return shlex.split(agent.arguments)
+    except ValueError:
+        # A quote is not closed. The start itself reports that.
+        return []
