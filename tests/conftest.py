@@ -9,9 +9,10 @@ import sys
 import tempfile
 
 import pytest
-from support import profiles, second_chance
+from support import etcd_programs, profiles, second_chance
 
 profiles.load()
+etcd_programs.put_first_in_path()
 
 # As in the Makefile, for those who call pytest themselves: with it, every process compiles changed modules anew.
 if profiles.PROFILE != "mutants":
