@@ -26,7 +26,7 @@ from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records.takeovers import may_take_over
 from quaestor_actors.adapters.records.term_file import RememberedTerm, TermFile
 from quaestor_actors.core.hosts import cluster_keys, coordination
-from quaestor_actors.core.hosts.coordination import Coordination, CoordinationRules, Event, KillSlots, present_hosts
+from quaestor_actors.core.hosts.coordination import Coordination, CoordinationRules, Event, KillSlots
 from quaestor_actors.core.hosts.grants import (
     Grant,
     JobRecord,
@@ -224,10 +224,17 @@ class CoordinatorActor(ProcessActor):
         state, before = self._state, self._reported
         trouble = state.trouble or ""
         is_new = before is None or bool(before.trouble) != bool(trouble)
+        roles = coordination.view_roles(state, self._rules)
+        present = roles.present
+        hosts = dict.fromkeys((*self._rules.hosts, *sorted(present)))
+        # Without a lease that holds, the keys may be any age, and others may have taken over.
+        is_cut_off = bool(trouble) and not coordination.is_entitled(state, self.outside.boot_clock(), self._rules)
         view = CoordinationView(
             host=self._rules.host,
-            coordinator=coordination.coordinator_of(state, self._rules) or "",
-            hosts=tuple(host for host in self._rules.hosts if host in present_hosts(state, self._rules)),
+            coordinator="" if is_cut_off else coordination.coordinator_of(state, self._rules) or "",
+            hosts=tuple(host for host in hosts if host in present),
+            unlisted=tuple(host for host in hosts if roles.is_unlisted(host)),
+            withheld=tuple(f"{slot.agent}/{slot.number}" for slot in roles.list_withheld()),
             places=self._places(),
             since=self.outside.wall_clock() if before is None or is_new else before.since,
             trouble=trouble,

@@ -11,7 +11,7 @@ from support.simple_tree import SimpleTree, agent
 
 from quaestor_actors.actors.root.events import RING_NAME
 from quaestor_actors.core.event import EventKind
-from quaestor_actors.core.hosts import cluster_keys
+from quaestor_actors.core.hosts import cluster_keys, roles
 from quaestor_actors.core.hosts.grants import Grant, RunningChanged
 from quaestor_actors.core.spec import AgentSpec, Floating, HostSpec, Slot, StoreSpec
 from quaestor_actors.core.store import KeyValue, Put, StoreUnavailableError
@@ -136,7 +136,7 @@ def test__store_that_does_not_answer__floating_members_end_before_the_lease_and_
         assert tree.members.keys() == {"Worker/1"}
         view = tree.status().coordination
         assert view is not None
-        assert view.trouble == "no answer"
+        assert (view.trouble, view.coordinator) == ("no answer", "")
     tree.pass_time(30.0)
     check(tree)
     events = events_in(tree.folder / "logs" / RING_NAME)
@@ -144,6 +144,8 @@ def test__store_that_does_not_answer__floating_members_end_before_the_lease_and_
     assert changes == [
         ("coordinator", None, "a1"),
         ("a1", "in touch", "out of touch"),
+        ("coordinator", "a1", "nobody"),
+        ("coordinator", None, "a1"),
         ("a1", "out of touch", "in touch"),
     ]
 
@@ -194,7 +196,8 @@ def test__stop__ends_floating_members_and_deletes_the_hosts_keys(begin: Start, s
     # The stop must wait neither for the end of the lease nor for an actor that waits in vain.
     tree.pass_time(1.0)
     assert tree.has_stopped
-    assert set(keys(tree)) == {cluster_keys.slot_key("hello", slot) for slot in (ONE, TWO)}
+    places = {cluster_keys.slot_key("hello", slot) for slot in (ONE, TWO)}
+    assert set(keys(tree)) == {roles.agreement_key("hello"), *places}
     assert not tree.members
     assert not [each for each in tree.processes.alive if each.name == "warden"]
     assert not (tree.folder / "agents" / "floating.term").exists()

@@ -54,6 +54,12 @@ def test__store_trouble_and_unclaimed_members__are_in_the_summary() -> None:
     assert "Cron/1 is to run" not in head
 
 
+def test__host_without_a_role_and_members_that_a_newer_configuration_lacks__are_in_the_summary() -> None:
+    head = status(replace(VIEW, unlisted=("a3",), withheld=("Purge/1",)), Form.TABLE)
+    assert "host a3 does not coordinate, and gets no floating members" in head
+    assert "Purge/1: not run: in the configuration of a1, but not in a newer one" in head
+
+
 def two_hosts() -> ClusterStatus:
     """Return two hosts; the host that is asked cannot use the store."""
     cut_off = replace(VIEW, host="a2", coordinator="a3", places=())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from support.coordination_world import agreed
 
 from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.hosts.coordination import RETRY_S, CoordinationRules, Effect, Event, KillSlots
@@ -63,7 +64,7 @@ class Host:
         return self.on(ClockAdvanced(), after_s=duration_s)
 
     def read(self, *entries: KeyValue, revision: int = 9) -> list[Effect]:
-        listing = Listing(revision=revision, entries=entries)
+        listing = Listing(revision=revision, entries=(agreed(RULES), *entries))
         return self.on(Listed(number=self.state.follow_number, listing=listing))
 
     def hear(self, *events: KeyValue | Deleted, revision: int = 10) -> list[Effect]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from support.coordination_world import agreed
 
 from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.hosts.coordination import RETRY_S, CoordinationRules, Effect, Event, KillSlots
@@ -65,7 +66,7 @@ class Host:
         self.state = coordination.create(now=self.now)
         self.on(ClockAdvanced())
         self.on(LeaseHeld(lease=LEASE, ttl_s=rules.ttl_s))
-        listing = Listing(revision=9, entries=entries)
+        listing = Listing(revision=9, entries=(agreed(rules, replace(rules, host="a2")), *entries))
         self.first = self.on(Listed(number=self.state.follow_number, listing=listing))
 
     def on(self, event: Event, *, after_s: float = 0.0) -> list[Effect]:
@@ -150,6 +151,7 @@ def test__coordinator__places_members_on_the_condition_that_it_still_coordinates
     assert change.operations == (Put(key=PLACE.key, value="a1"),)
     assert change.conditions == (
         HasLease(key=COORDINATES.key, lease=LEASE),
+        HasRevision(key=agreed(RULES).key, mod_revision=1),
         HasRevision(key=PLACE.key, mod_revision=0),
     )
 
@@ -177,7 +179,7 @@ def test__many_members__are_placed_by_transactions_within_etcds_limit() -> None:
     rules = replace(RULES, floating=(Floating(agent="Worker", count=250),))
     host = Host(HERE, COORDINATES, rules=rules)
     (change,) = changes(host.first)
-    assert len(change.operations) == MAX_OPERATIONS - 1
+    assert len(change.operations) == MAX_OPERATIONS - 2
     assert len(change.conditions) <= CONDITIONS
 
 

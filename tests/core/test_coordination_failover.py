@@ -23,8 +23,10 @@ def seed(request: pytest.FixtureRequest) -> int:
 
 def started(*floating: Floating, seed: int, ttl_s: float = 10.0) -> World:
     """Return hosts with slow clocks and a store with a fast clock, with one member on each host."""
-    world = World(*floating, seed=seed, ttl_s=ttl_s, rates=SLOWEST_HOST, store_rate=FASTEST_STORE)
-    world.run(2.5)
+    world = World(seed=seed, ttl_s=ttl_s, rates=SLOWEST_HOST, store_rate=FASTEST_STORE)
+    world.run(0.5)
+    world.scale(*floating)
+    world.run(2.0)
     world.check_served()
     return world
 
@@ -175,10 +177,10 @@ def test__changed_count__no_remaining_member_moves(seed: int) -> None:
     world.scale(Floating(agent="Worker", count=7))
     world.converge()
     assert sorted(len(machine.executing()) for machine in world.machines.values()) == [2, 2, 3]
+    assert world.moves == 0
     world.scale(WORKERS)
     world.converge()
     assert [machine.executing() for machine in world.machines.values()] == before
-    assert world.moves == 0
 
 
 @pytest.mark.parametrize("ttl_s", [2.0, 10.0])

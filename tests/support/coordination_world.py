@@ -17,7 +17,9 @@ from support.coordination_host import RPC_S, START_S, STEP, STOP_S, Machine, Pro
 from support.simulated_etcd import Call, kept, read
 from support.simulated_store import SimStore
 
-from quaestor_actors.core.hosts import cluster_keys, coordination
+from quaestor_actors.core.hosts import cluster_keys, coordination, roles
+from quaestor_actors.core.hosts.agreement import Agreement, Declaration, declare
+from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
 from quaestor_actors.core.hosts.coordination import CoordinationRules, Event
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import NO_LEASE, Condition, Deleted, HasLease, KeyValue, Listing, Put, WatchBatch
@@ -115,6 +117,8 @@ class World:
         """When no earlier request is on its way to the store any more."""
         self.moves = 0
         """The number of moves of members between hosts."""
+        self.protected: set[Slot] = set()
+        """Members whose places and records nobody may delete."""
         self.runs: dict[Slot, tuple[str, int]] = {}
         self.step_runs: list[tuple[str, str]] = []
         """The host and the digest of each run of the one-off step."""
@@ -172,6 +176,11 @@ class World:
         """Change the configuration."""
         self.rules = {name: replace(rules, floating=floating) for name, rules in self.rules.items()}
 
+    def configure(self, name: str, *floating: Floating, hosts: Iterable[str] | None = None) -> None:
+        """Change the configuration of one host."""
+        listed = tuple(self.machines if hosts is None else hosts)
+        self.rules[name] = replace(self.rules[name], floating=floating, hosts=listed)
+
     def heal(self) -> None:
         """End all faults."""
         if self.store.is_away:
@@ -184,11 +193,15 @@ class World:
             elif machine.is_paused:
                 machine.resume()
 
-    def converge(self) -> None:
-        """Let time pass until all hosts must have recovered, and check that they stay so."""
+    def recover(self) -> None:
+        """Let time pass until all hosts must have recovered."""
         self.run(max(RPC_S, self.under_way_until - self.now))
         ttl_s = next(iter(self.rules.values())).ttl_s
         self.run(ttl_s / self.store_rate + 1.0 + STOP_S + START_S)
+
+    def converge(self) -> None:
+        """Let all hosts recover, and check that they stay so."""
+        self.recover()
         self.check_served()
         moves, effects = self.moves, {each: each.effects.total() for each in self.machines.values()}
         self.run(2.5)
@@ -307,9 +320,9 @@ class World:
         return [each for each in machines if each.is_up and not each.is_paused and not each.is_leaving]
 
     def check_served(self) -> None:
-        """Check that all members serve where they should."""
-        present = {machine.name: machine for machine in self.present()}
-        floating = next(iter(self.rules.values())).floating if present else ()
+        """Check that all members serve where they should, by the configuration of a1."""
+        present = {machine.name: machine for machine in self.present() if machine.name in self.rules["a1"].hosts}
+        floating = self.rules["a1"].floating if present else ()
         served = self.served()
         assert served.keys() == {slot for agent in floating for slot in agent.slots}, "a copy is not served"
         assert all(len(hosts) == 1 and hosts[0] in present for hosts in served.values())
@@ -319,6 +332,9 @@ class World:
         claims = {cluster_keys.claim_key(CLUSTER, slot): (hosts[0], leases[hosts[0]]) for slot, hosts in served.items()}
         places = {cluster_keys.slot_key(CLUSTER, slot): (hosts[0], NO_LEASE) for slot, hosts in served.items()}
         found = {key: (each.value, each.lease) for key, each in self.store.entries.items() if _is_ours(key)}
+        found.pop(roles.agreement_key(CLUSTER), None)
+        for slot in served:
+            found.pop(cluster_keys.record_key(CLUSTER, slot), None)
         coordinator, lease = found.pop(cluster_keys.coordinator_key(CLUSTER), ("", NO_LEASE))
         assert leases.get(coordinator, NO_LEASE) == lease, "no host coordinates"
         if present:
@@ -337,9 +353,11 @@ class World:
         rules: CoordinationRules,
     ) -> None:
         here = {process.slot for process in machine.executing()}
+        records = {cluster_keys.record_key(CLUSTER, slot) for slot in self.protected}
         for each in change.operations:
             if (claimed := cluster_keys.claimed_by(CLUSTER, each.key)) and not isinstance(each, Put):
                 assert claimed not in here, "a claim is released of what executes"
+            assert isinstance(each, Put) or each.key not in records, "the record of a job that is wanted is deleted"
             slot = cluster_keys.slot_of(CLUSTER, each.key)
             if slot is None or (slot == STEP and STEP in machine.steps.slots and isinstance(each, Put)):
                 continue
@@ -350,24 +368,52 @@ class World:
             assert was == past.get(each.key), "a place is written over another that was not seen"
             if isinstance(each, Put):
                 assert cluster_keys.host_key(CLUSTER, each.value) in past, "a copy is placed on a host that is away"
-                self._check_spread(slot, each.value, past, rules)
-                if was is not None:
-                    self.moves += 1
-                    assert cluster_keys.host_key(CLUSTER, was.value) not in past, "what is right is moved"
+                self._check_placement(slot, each.value, was, past, rules)
             else:
-                assert all(slot not in agent.slots for agent in rules.floating), "a copy that is wanted has no place"
+                assert not self._is_wanted(slot, past), "a copy that is wanted has no place"
+
+    def _check_placement(
+        self, slot: Slot, host: str, was: KeyValue | None, past: Mapping[str, KeyValue], rules: CoordinationRules
+    ) -> None:
+        declared = _read_agreement(past).declarations
+        if declared.keys() == self.machines.keys() and len(set(declared.values())) == 1:
+            self._check_spread(slot, host, past, rules)
+        if was is not None:
+            self.moves += 1
+            is_right = was.value in declared and slot in declared[was.value].slots
+            assert not is_right or cluster_keys.host_key(CLUSTER, was.value) not in past, "what is right is moved"
+            assert host not in declared or slot in declared[host].slots, "a copy is moved to a host that lacks it"
+
+    def _is_wanted(self, slot: Slot, past: Mapping[str, KeyValue]) -> bool:
+        """Return whether a member is protected, or all hosts have it."""
+        declared = _read_agreement(past).declarations.values()
+        return slot in self.protected or all(slot in each.slots for each in declared)
 
     def _check_spread(self, slot: Slot, host: str, past: Mapping[str, KeyValue], rules: CoordinationRules) -> None:
         places = [each.value for key, each in self.store.entries.items() if _agent_of(key) == slot.agent]
         there = [name for name in rules.hosts if cluster_keys.host_key(CLUSTER, name) in past]
         spread = {agent.agent: agent.spread for agent in rules.floating}
-        if spread[slot.agent]:
+        if spread.get(slot.agent):
             assert places.count(host) <= 1 + min(map(places.count, there)), "a host has two more than another one"
+
+
+def _read_agreement(entries: Mapping[str, KeyValue]) -> Agreement:
+    return parse_agreement(entries[roles.agreement_key(CLUSTER)].value)
 
 
 def _agent_of(key: str) -> str | None:
     slot = cluster_keys.slot_of(CLUSTER, key)
     return None if slot is None else slot.agent
+
+
+def agreed(*rules: CoordinationRules) -> KeyValue:
+    """Return the key of the agreement after hosts have declared these configurations."""
+    agreement = Agreement()
+    for each in rules:
+        own = Declaration(hosts=frozenset(each.hosts), floating=frozenset(each.floating))
+        agreement = declare(agreement, each.host, own, set())
+    key = roles.agreement_key(rules[0].cluster)
+    return KeyValue(key=key, value=format_agreement(agreement), create_revision=1, mod_revision=1, lease=NO_LEASE)
 
 
 def _is_ours(key: str) -> bool:

@@ -254,6 +254,10 @@ class CoordinationView(Crossing):
     """When `trouble` began or ended."""
     trouble: str
     """Why the store cannot be used; empty if it can. Floating members on this host end with the host's lease."""
+    unlisted: tuple[str, ...] = ()
+    """The hosts, present or in this host's configuration, that the hosts' agreement does not list."""
+    withheld: tuple[str, ...] = ()
+    """The floating members in this host's configuration that the agreement does not have."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

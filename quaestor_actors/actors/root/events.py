@@ -73,7 +73,9 @@ class RootEvents:
         was = "" if before is None else before.coordinator
         if was != after.coordinator:
             who = after.coordinator or "nobody"
-            reason = "according to the store"
+            reason = (
+                "the store does not answer" if after.trouble and not after.coordinator else "according to the store"
+            )
             self._ring.write([self._event(EventKind.HOST, "coordinator", before=was or None, after=who, reason=reason)])
         had, has = before is not None and bool(before.trouble), bool(after.trouble)
         if had != has:

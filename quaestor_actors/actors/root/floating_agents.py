@@ -80,12 +80,12 @@ class FloatingAgents:
     def find_unplaced(self) -> set[str]:
         """Return the agents whose members this host has still to place or to take on, as far as it can know that.
 
-        Another coordinator places an agent only when its own host has changed, which may be later.
+        Another coordinator may be of version 0.2, and then places an agent only when its own host has changed.
         """
         view, host = self.view, self._plans.spec.host
         if view is None or view.trouble or view.coordinator != host:
             return set()
-        places = {each.member: each.host for each in view.places}
+        places = {each.member: each.host for each in view.places} | dict.fromkeys(view.withheld, "")
         return {
             slot.agent
             for agent in floating_of(self._plans.spec)

@@ -416,13 +416,19 @@ def _coordination(status: ClusterStatus) -> CoordinationView | None:
 
 
 def unclaimed_lines(view: CoordinationView | None) -> list[str]:
-    """Return a line for each floating member that runs nowhere."""
+    """Return lines for the floating members that run nowhere, and for the hosts that have no role."""
     if view is None:
         return []
+    unclaimed = (place for place in view.places if place.claimed_by == "")
+    withheld = f"{', '.join(view.withheld)}: not run: in the configuration of {view.host}, but not in a newer one"
     return [
-        f"{place.member} is assigned to {place.host}, which has not claimed it yet"
-        for place in view.places
-        if place.claimed_by == ""
+        *(f"{place.member} is assigned to {place.host}, which has not claimed it yet" for place in unclaimed),
+        *([withheld] if view.withheld else []),
+        *(
+            f"host {host} does not coordinate, and gets no floating members: another host's configuration does not "
+            f"list it; run `quaestor down` on {host}, or list it on all hosts"
+            for host in view.unlisted
+        ),
     ]
 
 

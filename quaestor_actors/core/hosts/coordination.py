@@ -9,7 +9,8 @@ Each host holds one lease. Under it are three kinds of keys:
 The coordinator writes on which host each member is to run, always on the condition that it still coordinates. A host
 runs a member only while its claim is in the store under its own lease. So a member that moves is stopped on the old
 host, then released, then claimed and started on the new one. When a host is lost its lease ends, and all its keys
-vanish at once. One-off steps have claims too, but no places: see `core.hosts.step_claims`.
+vanish at once. One-off steps have claims too, but no places: see `core.hosts.step_claims`. The hosts and
+members are those of `core.hosts.agreement`; a host that it does not list withdraws, as one that leaves.
 
 A host that cannot keep its lease alive kills its floating members before the lease can end for others. It counts by
 its own clock, from before its last request to the store, less `CoordinationRules.margin_s`.
@@ -25,7 +26,7 @@ from typing import assert_never
 
 from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.hosts.grants import Grant, JobRecord, Leaving, RunningChanged, StepAnswer, StepNeeds, Term
-from quaestor_actors.core.hosts.placement import place
+from quaestor_actors.core.hosts.roles import RoleKeys
 from quaestor_actors.core.hosts.step_claims import Change, Seen, StepKeys
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import (
@@ -33,8 +34,6 @@ from quaestor_actors.core.store import (
     Condition,
     Delete,
     Deleted,
-    HasLease,
-    HasRevision,
     KeyValue,
     Operation,
     Put,
@@ -268,16 +267,16 @@ def _view_steps(state: Coordination, rules: CoordinationRules) -> StepKeys:
     return StepKeys(entries=state.entries, cluster=rules.cluster, host=rules.host)
 
 
-def present_hosts(state: Coordination, rules: CoordinationRules) -> frozenset[str]:
-    """Return the hosts that are present."""
-    found = (cluster_keys.host_of(rules.cluster, key) for key in state.entries)
-    return frozenset(host for host in found if host is not None)
+def view_roles(state: Coordination, rules: CoordinationRules) -> RoleKeys:
+    """Return what this host knows of the hosts, and of their agreement."""
+    return RoleKeys(
+        entries=state.entries, cluster=rules.cluster, host=rules.host, hosts=rules.hosts, floating=rules.floating
+    )
 
 
-def _coordinates(state: Coordination, rules: CoordinationRules) -> bool:
-    """Return whether this host coordinates under its present lease."""
-    found = state.entries.get(cluster_keys.coordinator_key(rules.cluster))
-    return found is not None and state.term is not None and found.lease == state.term.lease
+def _has_role(state: Coordination, rules: CoordinationRules) -> bool:
+    """Return whether this host may coordinate and claim members."""
+    return not state.is_leaving and not view_roles(state, rules).is_unlisted(rules.host)
 
 
 def _is_placed_here(state: Coordination, slot: Slot, rules: CoordinationRules) -> bool:
@@ -288,7 +287,7 @@ def _is_placed_here(state: Coordination, slot: Slot, rules: CoordinationRules) -
 
 def _is_wanted(state: Coordination, slot: Slot, token: int, rules: CoordinationRules) -> bool:
     """Return whether a member that this host has claimed should run: it is placed here, or its run is not over."""
-    if state.is_leaving:
+    if not _has_role(state, rules):
         return False
     if _view_steps(state, rules).find_digest(slot, token) is None:
         return _is_placed_here(state, slot, rules)
@@ -499,13 +498,14 @@ def _next_change(state: Coordination, now: float, rules: CoordinationRules) -> t
         return state, []
     if now >= state.term.ends_at - rules.margin_s or state.revision < state.awaited_revision:
         return state, []
+    roles, lease, has_role = view_roles(state, rules), state.term.lease, _has_role(state, rules)
     change = (
-        _announce_host(state, state.term, rules)
+        (None if state.is_leaving else roles.announce(lease))
+        or (None if has_role else roles.withdraw(lease))
         or _write_records(state, rules)
         or _view_steps(state, rules).write_result(state.steps)
         or _release(state, rules)
-        or _coordinate(state, state.term, rules)
-        or _claim(state, state.term, rules)
+        or ((roles.coordinate(lease) or _claim(state, state.term, rules)) if has_role else None)
     )
     if change is None:
         return state, []
@@ -515,61 +515,7 @@ def _next_change(state: Coordination, now: float, rules: CoordinationRules) -> t
     return replace(state, changing=number, last_change=number), [request]
 
 
-def _announce_host(state: Coordination, term: Term, rules: CoordinationRules) -> Change | None:
-    key = cluster_keys.host_key(rules.cluster, rules.host)
-    known = state.entries.get(key)
-    if state.is_leaving:
-        return _withdraw_host(state, term, rules)
-    if known is not None:
-        # A key under another lease belongs to a predecessor, or to another machine of the same name: wait for its end.
-        return None
-    return [Put(key=key, value=rules.host, lease=term.lease)], [HasRevision(key=key, mod_revision=0)]
-
-
-def _withdraw_host(state: Coordination, term: Term, rules: CoordinationRules) -> Change | None:
-    """Delete the host's own keys, so that others take over its members and the coordination."""
-    mine = [cluster_keys.host_key(rules.cluster, rules.host), cluster_keys.coordinator_key(rules.cluster)]
-    mine = [key for key in mine if key in state.entries and state.entries[key].lease == term.lease]
-    if not mine:
-        return None
-    return [Delete(key=key) for key in mine], [HasLease(key=key, lease=term.lease) for key in mine]
-
-
-def _coordinate(state: Coordination, term: Term, rules: CoordinationRules) -> Change | None:
-    key = cluster_keys.coordinator_key(rules.cluster)
-    if state.is_leaving or rules.host not in present_hosts(state, rules):
-        return None
-    if key not in state.entries:
-        return [Put(key=key, value=rules.host, lease=term.lease)], [HasRevision(key=key, mod_revision=0)]
-    return _place(state, term, rules) if _coordinates(state, rules) else None
-
-
-def _place(state: Coordination, term: Term, rules: CoordinationRules) -> Change | None:
-    found = {slot: entry for key, entry in state.entries.items() if (slot := cluster_keys.slot_of(rules.cluster, key))}
-    present = {slot: entry.value for slot, entry in found.items()}
-    wanted = place(rules.floating, present_hosts(state, rules), rules.hosts, present)
-    known = {slot for agent in rules.floating for slot in agent.slots}
-    operations: list[Operation] = [
-        Put(key=cluster_keys.slot_key(rules.cluster, slot), value=host)
-        for slot, host in sorted(wanted.items())
-        if present.get(slot) != host
-    ]
-    for slot in sorted(present.keys() - known):
-        # The record goes first: it is found by the slot.
-        keys = (cluster_keys.record_key(rules.cluster, slot), cluster_keys.slot_key(rules.cluster, slot))
-        operations += [Delete(key=key) for key in keys if key in state.entries]
-    if not operations:
-        return None
-    # There is one condition more than operations.
-    operations = operations[: MAX_OPERATIONS - 1]
-    coordinator = HasLease(key=cluster_keys.coordinator_key(rules.cluster), lease=term.lease)
-    # An earlier change of ours that timed out may still take effect after this one was decided on.
-    return operations, [coordinator, *(_unchanged(state, each.key) for each in operations)]
-
-
 def _claim(state: Coordination, term: Term, rules: CoordinationRules) -> Change | None:
-    if state.is_leaving:
-        return None
     for key in sorted(state.entries):
         slot = cluster_keys.slot_of(rules.cluster, key)
         if slot is None or not _is_placed_here(state, slot, rules):
@@ -581,7 +527,9 @@ def _claim(state: Coordination, term: Term, rules: CoordinationRules) -> Change 
                 _unchanged(state, key),
                 _unchanged(state, claim),
             ]
-    return _view_steps(state, rules).claim(state.steps, state.seen, term.lease)
+    roles = view_roles(state, rules)
+    requests = {slot: each for slot, each in state.steps.requests.items() if not roles.is_served_elsewhere(slot)}
+    return _view_steps(state, rules).claim(replace(state.steps, requests=requests), state.seen, term.lease)
 
 
 def _write_records(state: Coordination, rules: CoordinationRules) -> Change | None:
@@ -592,7 +540,7 @@ def _write_records(state: Coordination, rules: CoordinationRules) -> Change | No
     for slot, record in sorted(state.records.items()):
         known = stored.get(slot)
         is_behind = known is not None and known.token == record.token and known != record
-        # The record of a job that is no longer configured is deleted with its slot, and must not come back.
+        # The record of a removed job is deleted, and must not come back.
         slot_key = cluster_keys.slot_key(rules.cluster, slot)
         if is_behind and slot_key in state.entries and len(operations) < _RECORDS_AT_ONCE:
             key, claim = cluster_keys.record_key(rules.cluster, slot), cluster_keys.claim_key(rules.cluster, slot)

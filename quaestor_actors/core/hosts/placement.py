@@ -1,7 +1,8 @@
 """The placement of floating members on hosts.
 
 A floating agent has `count` members, numbered from 1, and each runs on one of several hosts. A member stays where it is
-as long as its host is present.
+as long as its host is present, and moves only to a host whose configuration has it. Its first place may be on any host,
+because a new configuration reaches the hosts one after the other.
 """
 
 from __future__ import annotations
@@ -14,38 +15,44 @@ from quaestor_actors.core.spec import Floating, Slot
 
 
 def place(
-    agents: Iterable[Floating], hosts: AbstractSet[str], order: Iterable[str], present: Mapping[Slot, str]
+    agents: Iterable[Floating],
+    hosts: AbstractSet[str],
+    order: Iterable[str],
+    present: Mapping[Slot, str | None],
+    having: Mapping[Slot, AbstractSet[str]] | None = None,
 ) -> dict[Slot, str]:
-    """Return the host for each member; without any host, members are left out.
+    """Return the host for each member; members for which there is none are left out.
 
     Args:
         agents: All floating agents.
         hosts: The hosts that are present.
         order: All hosts in the order of the configuration. Of two equally good hosts, the first one is chosen.
-        present: The present placement.
+        present: The present placement; None: the member has to move.
+        having: For each member, the hosts whose configuration has it; None: all have all.
     """
     rank = {host: number for number, host in enumerate(order)}
     known = sorted(hosts & rank.keys(), key=rank.__getitem__)
     agents = list(agents)
-    placed = {slot: present[slot] for agent in agents for slot in agent.slots if present.get(slot) in hosts}
-    if not known:
-        return placed
+    placed = {slot: host for agent in agents for slot in agent.slots if (host := present.get(slot)) and host in hosts}
     for agent in agents:
         for slot in agent.slots:
-            if slot not in placed:
-                placed[slot] = _best(agent, known, placed)
+            able = hosts if having is None else having[slot]
+            candidates = [host for host in known if host in able or slot not in present]
+            if slot not in placed and candidates:
+                placed[slot] = _best(agent, candidates, able, placed)
     return placed
 
 
-def _best(agent: Floating, hosts: list[str], placed: Mapping[Slot, str]) -> str:
+def _best(agent: Floating, hosts: list[str], able: AbstractSet[str], placed: Mapping[Slot, str]) -> str:
     members = Counter(host for slot, host in placed.items() if slot.agent == agent.agent)
     load = Counter(placed.values())
     preference = {host: number for number, host in enumerate(agent.prefer)}
 
-    def badness(host: str) -> tuple[int, int, int, int]:
+    def badness(host: str) -> tuple[int, int, bool, int, int]:
         return (
             members[host] if agent.spread else 0,
             preference.get(host, len(preference)),
+            host not in able,
             load[host],
             hosts.index(host),
         )
