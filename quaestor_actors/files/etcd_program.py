@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import importlib.util
 import os
-import platform
 import re
 import shutil
 import subprocess
@@ -17,9 +16,6 @@ from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.paths import absolute
 
 VERSION_TIMEOUT_S = 5.0
-RELEASES = "https://github.com/etcd-io/etcd/releases"
-_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
-"""The names of processors in etcd's releases, where they differ from the kernel's."""
 
 
 def find_any_etcd(*, search_path: str) -> str | None:
@@ -46,17 +42,6 @@ def find_packaged_etcd() -> str | None:
         if program.is_file() and os.access(program, os.X_OK):
             return str(program)
     return None
-
-
-def advise_download() -> str:
-    """Return where etcd's makers have a build for this machine."""
-    machine = platform.machine()
-    return f"put the linux-{_ARCHITECTURES.get(machine, machine)} build from {RELEASES} in PATH"
-
-
-def advise_installation() -> str:
-    """Return how to get an etcd on this machine."""
-    return f"install your distribution's (Debian: etcd-server) or conda-forge's, or {advise_download()}"
 
 
 def version_of(program: str) -> tuple[int, ...]:

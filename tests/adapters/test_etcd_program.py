@@ -10,19 +10,12 @@ from pathlib import Path
 
 import pytest
 from support.etcd import program, run_etcd
+from support.etcd_programs import install
+from support.waiting import wait_until
 
 from quaestor_actors.adapters.etcd.program import choose_etcd, inspect_data
 from quaestor_actors.core.etcd.choice import NoEtcdError
 from quaestor_actors.files.etcd_program import version_of
-
-
-def install(directory: Path, version: str) -> str:
-    """Install or upgrade an etcd that only tells its version, and return its path."""
-    directory.mkdir(exist_ok=True)
-    path = directory / "etcd"
-    path.write_text(f"#!/bin/sh\necho etcd Version: {version}\n")
-    path.chmod(0o755)
-    return str(path)
 
 
 def install_all(directory: Path, versions: str) -> str:
@@ -89,6 +82,18 @@ def test__a_founder_keeps_its_etcd_in_a_cluster_with_older_members(tmp_path: Pat
     assert choose_etcd(tmp_path / "data", search_path=search_path, joins=(3, 5)).minor == (3, 6)
 
 
+def test__the_etcd_of_the_last_start_is_found_with_another_search_path(tmp_path: Path) -> None:
+    first = choose_etcd(tmp_path / "data", search_path=install_all(tmp_path, "3.4.16"))
+    assert choose_etcd(tmp_path / "data", search_path="", joins=(3, 4)) == first
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to another user")
+def test__a_program_in_the_record_of_another_user_is_not_run(tmp_path: Path) -> None:
+    choose_etcd(tmp_path / "data", search_path=install_all(tmp_path, "3.4.16"))
+    os.chown(tmp_path / "data" / "last-start.json", 12345, 12345)
+    assert choose_etcd(tmp_path / "data", search_path="").is_packaged
+
+
 def test__naming_a_newer_etcd_moves_the_data_and_an_upgrade_in_its_place_does_not(tmp_path: Path) -> None:
     def start(named: str) -> tuple[int, ...]:
         return choose_etcd(tmp_path / "data", search_path="", named=named, joins=(3, 5)).version
@@ -100,6 +105,41 @@ def test__naming_a_newer_etcd_moves_the_data_and_an_upgrade_in_its_place_does_no
             start(install(tmp_path / "usr", "3.6.4"))
     for _ in range(2):
         assert start(install(tmp_path / "opt", "3.6.4")) == (3, 6, 4)
+
+
+def test__a_program_without_a_version_opens_data_only_if_it_is_named_and_never_had_one(tmp_path: Path) -> None:
+    def start(named: str | None) -> tuple[int, ...]:
+        return choose_etcd(tmp_path / "data", search_path=str(tmp_path / "usr"), named=named, joins=(3, 6)).version
+
+    script = install(tmp_path / "usr", "unknown")
+    with pytest.raises(NoEtcdError, match="unknown version"):
+        start(None)
+    assert start(script) == start(script) == ()
+    assert start(install(tmp_path / "usr", "3.6.4")) == (3, 6, 4)
+    with pytest.raises(NoEtcdError, match="unknown version"):
+        start(install(tmp_path / "usr", "unknown"))
+
+
+@pytest.mark.skipif(version_of(str(program("etcd")))[:2] != (3, 4), reason="it needs etcd 3.4: make test-debian-etcd")
+def test__data_of_an_older_etcd_moves_whole_at_the_users_request_and_never_back(tmp_path: Path) -> None:
+    older = program("etcd")
+    with run_etcd(tmp_path) as etcd:
+        (node,) = etcd.nodes
+        etcd.ctl("put", "key", "value")
+        node.process.terminate()
+        node.process.wait()
+        data = node.plan.folder / "data"
+        with pytest.raises(NoEtcdError, match=r"upgrade-to-3\.5"):
+            choose_etcd(data, search_path="")
+        assert choose_etcd(data, search_path=str(older.parent)).path == str(older)
+        (data / "upgrade-to-3.5").touch()
+        newer = choose_etcd(data, search_path=str(older.parent))
+        node.process = subprocess.Popen([newer.path, *node.plan.command[1:]])
+        node.expect_ready()
+        assert etcd.ctl("get", "key", "--print-value-only") == "value\n"
+        wait_until(lambda: inspect_data(data).minor == (3, 5), what="the data to move")
+    with pytest.raises(NoEtcdError, match="an older etcd cannot open it"):
+        choose_etcd(data, search_path="", named=str(older))
 
 
 def test__the_version_of_data_is_read_from_the_log_and_from_the_database(tmp_path: Path) -> None:

@@ -7,12 +7,15 @@ import platform
 import shutil
 import subprocess
 from importlib import metadata
+from pathlib import Path
 
 import pytest
 from support.command_line import quaestor
+from support.etcd_programs import install
 
 
-def test__version__lists_quaestor_python_and_libraries() -> None:
+def test__version__lists_quaestor_python_libraries_and_etcd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(Path(install(tmp_path, "3.6.4")).parent))
     lines = quaestor("version").out.splitlines()
     assert [line.split("  ")[0] for line in lines] == [
         "PART",
@@ -22,6 +25,7 @@ def test__version__lists_quaestor_python_and_libraries() -> None:
         "protobuf",
         "thespian",
         "etcd client",
+        "etcd",
     ]
     assert json.loads(quaestor("version", "-o", "json").out)["versions"] == {
         "quaestor": metadata.version("quaestor-actors"),
@@ -30,6 +34,7 @@ def test__version__lists_quaestor_python_and_libraries() -> None:
         "protobuf": metadata.version("protobuf"),
         "thespian": metadata.version("thespian"),
         "etcd_client": metadata.version("etcd-sdk-python"),
+        "etcd": "3.6.4",
     }
 
 
@@ -42,7 +47,7 @@ def test__version__without_the_etcd_client(monkeypatch: pytest.MonkeyPatch) -> N
         return real(package)
 
     monkeypatch.setattr(metadata, "version", version)
-    assert quaestor("version").out.splitlines()[-1].split() == ["etcd", "client", "not", "installed"]
+    assert quaestor("version").out.splitlines()[-2].split() == ["etcd", "client", "not", "installed"]
     assert json.loads(quaestor("version", "-o", "json").out)["versions"]["etcd_client"] is None
 
 

@@ -6,7 +6,11 @@ import os
 from importlib.util import find_spec
 from pathlib import Path
 
+import pytest
+
 VARIABLE = "QUAESTOR_TEST_ETCD"
+
+needs_packaged_etcd = pytest.mark.skipif(bool(os.environ.get(VARIABLE)), reason="it is about the bugs of etcd 3.5.1")
 
 
 def find_directory() -> Path | None:
@@ -21,3 +25,12 @@ def put_first_in_path() -> None:
     """Have quaestor choose the etcd under test, although it prefers any other one in PATH to that of the package."""
     if (directory := find_directory()) is not None:
         os.environ["PATH"] = f"{directory}{os.pathsep}{os.environ['PATH']}"
+
+
+def install(directory: Path, version: str) -> str:
+    """Install or upgrade an etcd that only tells its version, and return its path."""
+    directory.mkdir(exist_ok=True)
+    path = directory / "etcd"
+    path.write_text(f"#!/bin/sh\necho etcd Version: {version}\n")
+    path.chmod(0o755)
+    return str(path)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import platform
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import asdict
@@ -12,6 +14,7 @@ from typing import Final
 from quaestor_actors.adapters.etcd.database import read_database_version
 from quaestor_actors.adapters.etcd.wal import read_log_version
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
+from quaestor_actors.core.etcd.advice import advise_installation
 from quaestor_actors.core.etcd.choice import (
     CONSENT_PREFIX,
     EtcdData,
@@ -19,9 +22,10 @@ from quaestor_actors.core.etcd.choice import (
     LastStart,
     check_named,
     choose_installed,
+    describe_start,
 )
 from quaestor_actors.core.etcd.faults import Version, numbers
-from quaestor_actors.files.etcd_program import advise_installation, find_etcds_in_path, find_packaged_etcd, version_of
+from quaestor_actors.files.etcd_program import find_etcds_in_path, find_packaged_etcd, version_of
 
 _LAST_START: Final = "last-start.json"
 _SCRIPT_BYTES: Final = 4096
@@ -47,9 +51,7 @@ def choose_etcd(
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     data = inspect_data(directory, joins=joins, log=log)
     program = select_etcd(data, search_path=search_path, named=named)
-    start = LastStart(named=named, minor=program.minor)
-    # A consent is not recorded: if the new version does not start, removing the file withdraws it.
-    if start != data.last_start and not (program.minor in data.consents and program.minor != data.minor):
+    if (start := describe_start(program, data, named=named)) != data.last_start:
         write_atomically(directory / _LAST_START, json.dumps(asdict(start)), is_synced=True)
     return program
 
@@ -61,10 +63,22 @@ def select_etcd(data: EtcdData, *, search_path: str, named: str | None = None) -
         NoEtcdError: no etcd may open the data.
     """
     if named is None:
-        return choose_installed(list_etcds(search_path), data, remedy=advise_installation())
+        programs = list_etcds(_extend_search_path(search_path, data))
+        return choose_installed(programs, data, remedy=advise_installation(platform.machine()))
     program = EtcdProgram(path=named, version=version_of(named), is_packaged=named == find_packaged_etcd())
     check_named(program, data)
     return program
+
+
+def _extend_search_path(search_path: str, data: EtcdData) -> str:
+    """Add the directory of the etcd that was found last time: a shell, systemd and cron each have another PATH."""
+    last = data.last_start
+    if last is None or last.named is not None or last.program.is_packaged:
+        return search_path
+    # Each etcd in the search path is run, so no other user may choose one.
+    if Path(data.directory, _LAST_START).lstat().st_uid != os.geteuid():
+        return search_path
+    return os.pathsep.join(filter(None, (search_path, str(Path(last.program.path).parent))))
 
 
 def list_etcds(search_path: str) -> list[EtcdProgram]:
@@ -111,7 +125,8 @@ def inspect_data(directory: Path, *, joins: Version = (), log: Path | None = Non
 def _read_last_start(file: Path) -> LastStart | None:
     try:
         found = json.loads(file.read_bytes())
-        return LastStart(named=found["named"], minor=tuple(found["minor"]))
+        program = EtcdProgram(**found["program"] | {"version": tuple(found["program"]["version"])})
+        return LastStart(named=found["named"], minor=tuple(found["minor"]), program=program)
     except (FileNotFoundError, ValueError, LookupError, TypeError):
         # The next start writes it anew.
         return None

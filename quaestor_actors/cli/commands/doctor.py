@@ -61,6 +61,7 @@ def _look(directory: Path | None, host: str | None) -> ShownList[Finding]:
         return doctor_listing([found], notes=("nothing else was checked",))
     reading, fault = _read(directory, host)
     from quaestor_actors.cli.findings.clusters import of_clusters
+    from quaestor_actors.cli.findings.etcd_program import check_etcd_programs
     from quaestor_actors.cli.findings.installation import of_installation, of_running_code
     from quaestor_actors.cli.findings.peers import of_peers
 
@@ -80,6 +81,9 @@ def _look(directory: Path | None, host: str | None) -> ShownList[Finding]:
         from quaestor_actors.cli.findings.configuration import of_configuration
 
         findings += of_configuration(reading.spec, base)
+    programs = list(check_etcd_programs(None if reading is None else reading.spec))
+    findings += (each for each in programs if isinstance(each, Finding))
+    notes += tuple(each for each in programs if isinstance(each, str))
     # Groups may use the etcd of the configuration.
     return doctor_listing(list(dict.fromkeys(findings)), notes=notes)
 

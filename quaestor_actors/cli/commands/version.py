@@ -1,7 +1,8 @@
-"""`quaestor version`: the versions of quaestor, Python and the libraries."""
+"""`quaestor version`: the versions of quaestor, Python, the libraries and etcd."""
 
 from __future__ import annotations
 
+import os
 import platform
 from dataclasses import dataclass
 from importlib import metadata
@@ -22,7 +23,7 @@ _PACKAGES = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Part:
-    """Quaestor, Python or a library."""
+    """Quaestor, Python, a library or etcd."""
 
     name: str
     version: str | None
@@ -43,10 +44,23 @@ def _version(package: str) -> str | None:
         return None
 
 
+def _find_etcd_version() -> str | None:
+    """Return the version of the etcd that a new cluster or group would get."""
+    from quaestor_actors.adapters.etcd.program import select_etcd
+    from quaestor_actors.core.etcd.choice import EtcdData, NoEtcdError, format_version
+
+    try:
+        program = select_etcd(EtcdData(directory=""), search_path=os.environ.get("PATH", os.defpath))
+    except NoEtcdError:
+        return None
+    return format_version(program.version) or "unknown"
+
+
 def version_listing() -> ShownList[Part]:
-    """Return the versions: first quaestor, then Python, then the libraries."""
+    """Return the versions: first quaestor, then Python, the libraries and etcd."""
     first, *others = (Part(name=name, version=_version(package)) for name, package in _PACKAGES)
-    parts = (first, Part(name="python", version=platform.python_version()), *others)
+    python = Part(name="python", version=platform.python_version())
+    parts = (first, python, *others, Part(name="etcd", version=_find_etcd_version()))
     versions = {part.name.replace(" ", "_"): part.version for part in parts}
     return ShownList(columns=_COLUMNS, rows=parts, document={"schemaVersion": SCHEMA_VERSION, "versions": versions})
 
@@ -54,7 +68,7 @@ def version_listing() -> ShownList[Part]:
 @click.command
 @output_options_of_constants
 def version(output: Output) -> None:
-    """Show the versions of quaestor, Python and the libraries. Include them in bug reports.
+    """Show the versions of quaestor, Python, the libraries and etcd. Include them in bug reports.
 
     Example: quaestor version -o json
     """

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import platform
 import pwd
 import re
 import resource
@@ -14,11 +15,12 @@ from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.windows import name_on_linux, paths_in
 from quaestor_actors.config.yaml.values import shown
+from quaestor_actors.core.etcd.advice import advise_installation
 from quaestor_actors.core.member.limits import Controller
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, UNLIMITED
 from quaestor_actors.files import bounded
 from quaestor_actors.files.bounded import UnresponsiveError
-from quaestor_actors.files.etcd_program import advise_installation, find_any_etcd
+from quaestor_actors.files.etcd_program import find_any_etcd
 from quaestor_actors.files.folder_names import current_folder, followed
 from quaestor_actors.files.paths import absolute, is_file, is_folder, require_answer
 
@@ -116,7 +118,8 @@ def _missing_program(candidates: list[str], name: str, search_path: str) -> Prog
 
 def _missing_message(agent_type: str) -> str:
     if agent_type == KEY_VALUE_STORE:
-        return f"this machine has no etcd: {advise_installation()}; for an external etcd, set processCount: 0"
+        remedy = advise_installation(platform.machine())
+        return f"this machine has no etcd: {remedy}; for an external etcd, set processCount: 0"
     without = {name.lower(): name for name in (LOAD_BALANCER, KEY_VALUE_STORE)}
     close = get_close_matches(agent_type.lower(), without, n=1)
     return f"missing (did you mean the agent type {without[close[0]]}?)" if close else "missing; name the program"

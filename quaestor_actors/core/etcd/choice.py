@@ -23,6 +23,16 @@ CONSENT_PREFIX: Final = "upgrade-to-"
 class NoEtcdError(OperationError):
     """No etcd of this machine may open the data; the message has the remedy."""
 
+    def __init__(self, reason: str, remedy: str) -> None:
+        """Take what was found, and what the user can do."""
+        super().__init__(reason, remedy)
+        self.reason = reason
+        self.remedy = remedy
+
+    def __str__(self) -> str:
+        """Return the message."""
+        return f"{self.reason}: {self.remedy}"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EtcdProgram:
@@ -47,6 +57,8 @@ class LastStart:
     named: str | None
     """The program that the user had named; None: it was found."""
     minor: Version
+    """The minor version that may start there again without the user's consent."""
+    program: EtcdProgram
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,15 +86,13 @@ def choose_installed(programs: Sequence[EtcdProgram], data: EtcdData, *, remedy:
     """
     ranked = sorted(programs, key=_rank)
     if not ranked:
-        raise NoEtcdError(f"this machine has no etcd: {remedy}")
+        wanted = f", and the data of {data.directory} needs {format_version(data.minor)}" if data.minor else ""
+        raise NoEtcdError(f"this machine has no etcd{wanted}", remedy)
     if not data.minor:
         return ranked[0]
     if allowed := [each for each in ranked if _may_open(each, data, named=None)]:
         return max(allowed, key=lambda each: each.minor)
-    # A program that hides its version cannot be judged, and etcd itself refuses data that is too new.
-    if unknown := [each for each in ranked if not each.version]:
-        return unknown[0]
-    raise NoEtcdError(_explain_refusal(ranked, data))
+    raise _build_refusal(ranked, data)
 
 
 def check_named(program: EtcdProgram, data: EtcdData) -> None:
@@ -93,11 +103,25 @@ def check_named(program: EtcdProgram, data: EtcdData) -> None:
     Raises:
         NoEtcdError: it may not.
     """
-    if not data.minor or not program.version or _may_open(program, data, named=program.path):
+    if not data.minor or _may_open(program, data, named=program.path):
         return
-    is_newly_named = data.last_start is None or data.last_start.named != program.path
-    if not (is_newly_named and program.minor == next_minor(data.minor)):
-        raise NoEtcdError(_explain_refusal([program], data))
+    last = data.last_start
+    if last is None or last.named != program.path:
+        is_allowed = program.minor in {(), next_minor(data.minor)}
+    else:
+        # A script may never tell a version. A program that has told one may only be slow this time.
+        is_allowed = not program.version and not last.program.version
+    if not is_allowed:
+        raise _build_refusal([program], data)
+
+
+def describe_start(program: EtcdProgram, data: EtcdData, *, named: str | None) -> LastStart:
+    """Return the record of a start.
+
+    A consent does not last in it: if the new version does not start, the user removes the file to go back.
+    """
+    is_by_consent = program.minor in data.consents and bool(data.minor)
+    return LastStart(named=named, minor=data.minor if is_by_consent else program.minor, program=program)
 
 
 def _rank(program: EtcdProgram) -> tuple[bool, bool]:
@@ -108,22 +132,26 @@ def _rank(program: EtcdProgram) -> tuple[bool, bool]:
 def _may_open(program: EtcdProgram, data: EtcdData, *, named: str | None) -> bool:
     if program.minor == next_minor(data.minor):
         # The data of a cluster has the version of its oldest member, so it may be behind the program that wrote it.
-        return program.minor in data.consents or data.last_start == LastStart(named=named, minor=program.minor)
+        last = data.last_start
+        has_run = last is not None and (last.named, last.minor) == (named, program.minor)
+        return has_run or program.minor in data.consents
     return program.minor == data.minor
 
 
-def _explain_refusal(programs: Sequence[EtcdProgram], data: EtcdData) -> str:
-    needed, following = format_version(data.minor), next_minor(data.minor)
-    found = ", ".join(f"{each.path} is {format_version(each.version)}" for each in programs)
-    facts = f"the data of {data.directory} is of etcd {needed}, and {found}"
+def _build_refusal(programs: Sequence[EtcdProgram], data: EtcdData) -> NoEtcdError:
+    following = next_minor(data.minor)
+    needed, later = format_version(data.minor), format_version(following)
     if any(each.minor == following for each in programs):
         command = build_consent_command(data.directory, following)
-        return f"{facts}: install etcd {needed}, or move the data to {format_version(following)} for good: {command}"
-    if any(each.minor > following for each in programs):
-        return (
-            f"{facts}: data moves by one minor version at a time; install etcd {needed} or {format_version(following)}"
-        )
-    return f"{facts}: an older etcd cannot open it; install etcd {needed}"
+        remedy = f"install etcd {needed}, or move the data to {later} for good: {command}"
+    elif any(each.minor > following for each in programs):
+        remedy = f"data moves by one minor version at a time; install etcd {needed} or {later}"
+    elif all(each.version for each in programs):
+        remedy = f"an older etcd cannot open it; install etcd {needed}"
+    else:
+        remedy = f"install etcd {needed}, which answers `etcd --version`"
+    found = ", ".join(f"{each.path} is {format_version(each.version) or 'of an unknown version'}" for each in programs)
+    return NoEtcdError(f"the data of {data.directory} is of etcd {needed}, and {found}", remedy)
 
 
 def next_minor(minor: Version) -> Version:

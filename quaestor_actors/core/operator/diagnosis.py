@@ -9,6 +9,7 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 
 from quaestor_actors.core.etcd import faults
+from quaestor_actors.core.etcd.advice import RELEASES
 
 SKEW_S = 2.0
 """A larger difference makes times in logs and leases misleading. etcd returns its time in whole seconds."""
@@ -143,7 +144,8 @@ def of_etcd(version: str, *, where: str) -> Finding | None:
         severity=Severity.WARNING,
         what=f"etcd {version} has known bugs: {'; '.join(fixed_in)}",
         where=where,
-        remedy=f"run etcd {wanted} or later; for one that the cluster starts, executablePath names the program",
+        remedy=f"run etcd {wanted} or later of the same minor version, from your distribution or {RELEASES}; "
+        "a cluster takes its etcd from PATH, or from executablePath",
     )
 
 
