@@ -31,7 +31,7 @@ TOKEN_TTL_S = 1
 def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EtcdCluster]:
     """Run an etcd whose user `worker` may do everything below `own/` and read locations; tokens last a second."""
     folder = tmp_path_factory.mktemp("guarded")
-    flags = ("--auth-token-ttl", str(TOKEN_TTL_S), "--bcrypt-cost", "4", "--log-level", "info")
+    flags = ("--auth-token-ttl", str(TOKEN_TTL_S), "--bcrypt-cost", "4", "--log-level", "info", "--logger", "zap")
     with run_etcd(folder, *flags) as cluster:
         enable_authentication(cluster)
         yield cluster

@@ -12,6 +12,7 @@ from typing import Any
 import grpc
 import pytest
 from support.etcd import run_etcd
+from support.etcd_programs import needs_packaged_etcd
 from support.ports import free_port
 from support.stores import next_batch, on_loop, open_etcd, watching
 
@@ -64,6 +65,7 @@ def test__data_may_be_lost__if_one_server_is_of_a_faulty_version(versions: tuple
     story()
 
 
+@needs_packaged_etcd
 @on_loop
 async def test__version_with_known_faults__is_logged_once_and_used(
     tmp_path: Path, caplog: pytest.LogCaptureFixture

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from support.etcd import EtcdCluster, run_etcd
+from support.etcd_programs import needs_packaged_etcd
 from support.groups import Groups
 from support.waiting import wait_until
 
@@ -119,6 +120,7 @@ def test__large_state__reaches_a_late_member_and_no_leader_changes(groups: Group
         assert first.stats().leader_changes <= 1
 
 
+@needs_packaged_etcd
 def test__etcd_that_may_lose_data__is_refused_unless_it_is_accepted(groups: Groups, etcd: EtcdCluster) -> None:  # noqa: ARG001 - the folder
     with Cluster("shop", "a", etcd=etcd.nodes[0].address) as cluster:
         for _ in range(2):
