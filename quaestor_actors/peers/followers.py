@@ -26,15 +26,17 @@ MOST_RETRY_S = 0.5
 class Tail:
     """The watch of a state for all members here that know everything."""
 
-    def __init__(self, etcd: EtcdStore, prefix: str) -> None:
+    def __init__(self, etcd: EtcdStore, prefix: str, offset: Callable[[], int]) -> None:
         """Begin without members.
 
         Args:
             etcd: it has the state.
             prefix: the beginning of the state's keys.
+            offset: returns the number that members see added to each revision.
         """
         self._etcd = etcd
         self._prefix = prefix
+        self.offset = offset
         self._revision = 0
         """The last change that this watch has seen; 0: none."""
         self._followers: set[Follower] = set()
@@ -68,7 +70,7 @@ class Tail:
                 if not batch.events:
                     continue
                 self._revision = batch.revision
-                lines = list(_lines(self._prefix, batch.events, batch.revision, is_whole=False))
+                lines = list(_lines(self._prefix, batch.events, batch.revision, self.offset(), is_whole=False))
                 for follower in tuple(self._followers):
                     if follower.connection.has_room:
                         follower.send(lines, batch.revision)
@@ -96,7 +98,7 @@ class Follower:
         self._prefix = prefix
         self._tail = tail
         self._since: int | None = fields["since"]
-        self.revision = self._since
+        self.revision = None if self._since is None else self._since - tail.offset()
         """The member knows everything up to this one; None: nothing."""
         self._is_released = asyncio.Event()
         self._pause_s = RETRY_S
@@ -156,8 +158,8 @@ class Follower:
         async with aclosing(self._etcd.pages(self._prefix, page_bytes=PART_BYTES)) as pages:
             async for page in pages:
                 revision = page.revision
-                await self._send_slowly(_lines(self._prefix, page.entries, revision, is_whole=True, has_more=True))
-        await self._send_slowly(_lines(self._prefix, (), revision, is_whole=True))
+                await self._send_slowly(page.entries, revision, is_whole=True, has_more=True)
+        await self._send_slowly((), revision, is_whole=True)
         return revision
 
     async def _watch(self, revision: int) -> bool:
@@ -166,7 +168,7 @@ class Follower:
             async for batch in batches:
                 self._pause_s = RETRY_S
                 if batch.events:
-                    await self._send_slowly(_lines(self._prefix, batch.events, batch.revision, is_whole=False))
+                    await self._send_slowly(batch.events, batch.revision, is_whole=False)
                     self.revision = batch.revision
                     if self._tail.take_over(self):
                         self._is_released.clear()
@@ -175,9 +177,11 @@ class Follower:
                     return False
         return True
 
-    async def _send_slowly(self, lines: Iterable[bytes]) -> None:
+    async def _send_slowly(
+        self, entries: Iterable[KeyValue | Deleted], revision: int, *, is_whole: bool, has_more: bool = False
+    ) -> None:
         """Send each line when the member has read those before."""
-        for line in lines:
+        for line in _lines(self._prefix, entries, revision, self._tail.offset(), is_whole=is_whole, has_more=has_more):
             await self.connection.drained()
             self.connection.send_line(self._addressed(line))
 
@@ -189,22 +193,28 @@ class Follower:
 
 
 def _lines(
-    prefix: str, entries: Iterable[KeyValue | Deleted], revision: int, *, is_whole: bool, has_more: bool = False
+    prefix: str,
+    entries: Iterable[KeyValue | Deleted],
+    revision: int,
+    offset: int,
+    *,
+    is_whole: bool,
+    has_more: bool = False,
 ) -> Iterator[bytes]:
     """Yield messages with entries, but without the beginning, which is another one for each member."""
-    parts = list(_parts(prefix, entries))
+    parts = list(_parts(prefix, entries, offset))
     for part in parts:
         is_last = part is parts[-1] and not has_more
-        fields = {"revision": revision, "entries": part, "is_whole": is_whole, "has_more": not is_last}
+        fields = {"revision": revision + offset, "entries": part, "is_whole": is_whole, "has_more": not is_last}
         yield b"," + json.dumps(fields, separators=(",", ":")).encode()[1:] + b"}\n"
 
 
-def _parts(prefix: str, entries: Iterable[KeyValue | Deleted]) -> Iterator[list[Message]]:
+def _parts(prefix: str, entries: Iterable[KeyValue | Deleted], offset: int) -> Iterator[list[Message]]:
     """Divide entries among messages."""
     part: list[Message] = []
     size = 0
     for entry in entries:
-        document: dict[str, Any] = {"key": entry.key.removeprefix(prefix), "revision": entry.mod_revision}
+        document: dict[str, Any] = {"key": entry.key.removeprefix(prefix), "revision": entry.mod_revision + offset}
         if isinstance(entry, KeyValue):
             document["value"] = entry.value
             size += len(entry.value)

@@ -40,6 +40,7 @@ from quaestor_actors.core.peers.session_state import (
     WatchProcess,
 )
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.revision_offset import to_revision
 from quaestor_actors.core.store import Delete, HasRevision, Operation, Put, StoreDeniedError, StoreError
 from quaestor_actors.core.store_requests import (
     ChangeFailed,
@@ -158,6 +159,8 @@ class GroupSession:
             self._lease = lease
             self._save_lease(lease)
         self._look_at_trouble()
+        if self.state.offset != before.offset and self._states is not None:
+            self._states.follow_anew()
         for effect in effects:
             self._perform(effect)
         if isinstance(event, StoreChanged | ChangeFailed):
@@ -270,16 +273,17 @@ class GroupSession:
         operation: Operation = Delete(key=path) if value is None else Put(key=path, value=value)
         # The key with which a member leads is never changed, so its last revision is the token of the term.
         candidate = keys.candidate_key(local.group, self._lease, local.peer.identifier)
-        outcome = await self._etcd.transact([operation], conditions=[HasRevision(key=candidate, mod_revision=token)])
+        revision = to_revision(token, self.state.offset)
+        outcome = await self._etcd.transact([operation], conditions=[HasRevision(key=candidate, mod_revision=revision)])
         if outcome.succeeded:
-            return {"written": {"id": request, "revision": outcome.revision}}
+            return {"written": {"id": request, "revision": outcome.revision + self.state.offset}}
         return {"failed": {"id": request, "kind": "not_leader", "reason": f"the term {token} is over"}}
 
     async def _value(self, local: Local, request: object, key: str) -> dict[str, Any]:
         path = keys.value_key(local.group, key)
         listing = await self._etcd.get(path)
         found = next((entry.value for entry in listing.entries), None)
-        return {"value": {"id": request, "value": found, "revision": listing.revision}}
+        return {"value": {"id": request, "value": found, "revision": listing.revision + self.state.offset}}
 
     # Processes and time
 
@@ -327,9 +331,10 @@ class GroupSession:
                 self._forget_process(effect.number)
                 connection.refuse(effect.kind, effect.reason)
             case Leads():
-                connection.send({"leads": {"token": effect.token or None, "until": effect.until}})
+                token = effect.token + self.state.offset if effect.token else None
+                connection.send({"leads": {"token": token, "until": effect.until}})
             case StopLeading():
-                connection.send({"stop": {"token": effect.token, "why": effect.why}})
+                connection.send({"stop": {"token": effect.token + self.state.offset, "why": effect.why}})
             case Forget():
                 connection.send({"left": {}})
                 connection.close()
@@ -345,7 +350,7 @@ class GroupSession:
             "group": local.group,
             "identifier": local.peer.identifier,
             "peers": [to_document(each.peer) for each in group.members.values()],
-            "leader": leader_document(group),
+            "leader": leader_document(group, self.state.offset),
             "etcd": self.store.name,
             "knows": ABILITIES,
         }
@@ -379,7 +384,7 @@ class GroupSession:
                 "group": {
                     "changed": list(news["changed"].values()),
                     "gone": gone,
-                    "leader": leader_document(group),
+                    "leader": leader_document(group, self.state.offset),
                     "why": news["why"],
                 }
             }
@@ -456,11 +461,11 @@ class GroupSession:
         self._records.append(events)
 
 
-def leader_document(group: Group) -> dict[str, Any] | None:
+def leader_document(group: Group, offset: int) -> dict[str, Any] | None:
     """Return what others see of a group's leader."""
     if group.leader is None:
         return None
-    return {"identifier": group.leader.value, "token": group.token}
+    return {"identifier": group.leader.value, "token": group.token + offset}
 
 
 async def _outcome(answer: Coroutine[Any, Any, Message], request: object, *, name: str = "written") -> dict[str, Any]:

@@ -22,6 +22,7 @@ from quaestor_actors.core.peers.session_state import (
     StoppedLeading,
 )
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.core.revision_offset import to_revision
 from quaestor_actors.peers import stores
 from quaestor_actors.peers.background import in_background
 from quaestor_actors.peers.connection import Connection
@@ -113,7 +114,7 @@ class Requests:
             case "stopped":
                 # It may be the text of an error, of any length.
                 token, why = read_number(fields, "token"), str(fields.get("why") or "")[:MAX_TEXT_BYTES]
-                session.apply(StoppedLeading(number=number, token=token, why=why))
+                session.apply(StoppedLeading(number=number, token=to_revision(token, session.state.offset), why=why))
             case "leave":
                 session.apply(LeavingGroup(number=number))
             case "change":

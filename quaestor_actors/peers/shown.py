@@ -72,6 +72,9 @@ def _store(session: GroupSession, parts: Parts) -> dict[str, Any]:
         "endpoints": [] if session.store.is_kept else [join_address(*each) for each in spec.endpoints],
         "hosts": parts.hosts_of(session.store, is_serving=not session.trouble),
         "tls": _tls(spec),
+        "user": spec.user,
+        "password_file": spec.password_file,
+        "offset": state.offset,
         "lease_s": session.rules.ttl_s,
         "lease_left_s": None if state.lease is None else max(0.0, round(state.lease.ends_at - now, 3)),
         "renewal_s": round(session.renewal_s, 6),
@@ -86,7 +89,7 @@ def _store(session: GroupSession, parts: Parts) -> dict[str, Any]:
 
 
 def _group(session: GroupSession, name: str, group: Group, parts: Parts) -> dict[str, Any]:
-    leader, term = leader_document(group), session.terms.get(name)
+    leader, term = leader_document(group, session.state.offset), session.terms.get(name)
     if leader is not None:
         leader["since"] = None if term is None else term.since
     messages, failed = parts.messages_of(name)

@@ -8,7 +8,7 @@ import os
 from collections import Counter
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import Spawner
@@ -16,6 +16,7 @@ from quaestor_actors.cluster.door import Message
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.session_state import Local, Session
 from quaestor_actors.core.peers.slots import Settled, Slot, Slots, Step, Writing
+from quaestor_actors.core.revision_offset import to_revision
 from quaestor_actors.core.store import (
     Condition,
     Delete,
@@ -38,6 +39,18 @@ RETRY_S = 0.05
 MOST_RETRY_S = 0.5
 
 
+class _Following(NamedTuple):
+    """A member's request to follow a state."""
+
+    connection: Connection
+    group: str
+    fields: Message
+    lease: int
+    """That of the daemon when the request came. While it is the same, etcd has not been replaced."""
+    prefix: str
+    task: asyncio.Task[None]
+
+
 class States:
     """The shared states. All methods belong on the daemon's event loop."""
 
@@ -58,8 +71,8 @@ class States:
         self._store = store
         self._session = session
         self._trouble = trouble
-        self._following: dict[tuple[int, Any], tuple[str, asyncio.Task[None]]] = {}
-        """By connection and the number that the member has given: the beginning of the state's keys, and the task."""
+        self._following: dict[tuple[int, Any], _Following] = {}
+        """By connection and the number that the member has given."""
         self._tails: dict[str, tuple[Tail, asyncio.Task[None]]] = {}
         self._slots = Slots(prefix="", lease=0)
         self._writing: dict[tuple[int, Any], tuple[asyncio.Task[Any] | None, Slot | None]] = {}
@@ -76,14 +89,35 @@ class States:
     def follow(self, connection: Connection, group: str, fields: Message) -> None:
         """Send a member the whole state and then each change, or all changes since a revision."""
         self.forget(connection, fields["id"])
+        if fields["since"] is not None and fields["since"] < self._offset():
+            _refuse_changes(connection, fields)
+            return
         prefix = keys.state_prefix(group, fields["state"])
         if prefix not in self._tails:
-            tail = Tail(self._etcd, prefix)
+            tail = Tail(self._etcd, prefix, self._offset)
             self._tails[prefix] = tail, self._loop.spawn(tail.run())
         follower = Follower(self._etcd, connection, fields, prefix, self._tails[prefix][0])
         # A faulty etcd is a reason to refuse the first look. Later, the state is in use.
         task = self._loop.spawn(follower.run(partial(self._fault, is_accepted=fields["unsafe"])))
-        self._following[connection.number, fields["id"]] = prefix, task
+        self._following[connection.number, fields["id"]] = _Following(
+            connection, group, fields, self._lease(), prefix, task
+        )
+
+    def follow_anew(self) -> None:
+        """Send all copies again, because the offset has changed. Changes go on, unless etcd may be another one."""
+        for each in [each for each in self._following.values() if not each.task.done()]:
+            if each.fields["since"] is None:
+                self.follow(each.connection, each.group, each.fields)
+            elif each.lease != self._lease():
+                self.forget(each.connection, each.fields["id"])
+                _refuse_changes(each.connection, each.fields)
+
+    def _offset(self) -> int:
+        return self._session().offset
+
+    def _lease(self) -> int:
+        lease = self._session().lease
+        return 0 if lease is None else lease.number
 
     def forget(self, connection: Connection, number: Any) -> None:
         """Send a member no more changes, or repeat its write no more."""
@@ -95,10 +129,10 @@ class States:
             if writer is not None:
                 writer.cancel()
         if asked in self._following:
-            prefix, follower = self._following.pop(asked)
-            follower.cancel()
-            if all(each != prefix for each, _ in self._following.values()):
-                self._tails.pop(prefix)[1].cancel()
+            ended = self._following.pop(asked)
+            ended.task.cancel()
+            if all(each.prefix != ended.prefix for each in self._following.values()):
+                self._tails.pop(ended.prefix)[1].cancel()
 
     def lost(self, connection: Connection) -> None:
         """Note the end of a connection."""
@@ -117,7 +151,8 @@ class States:
     async def read(self, group: str, state: str, key: str) -> Message:
         """Return the newest value of a key, or its absence."""
         listing = await self._etcd.get(keys.state_prefix(group, state) + key)
-        return {"revision": listing.revision, **({"value": listing.entries[0].value} if listing.entries else {})}
+        found = {"value": listing.entries[0].value} if listing.entries else {}
+        return {"revision": listing.revision + self._offset(), **found}
 
     def write(self, connection: Connection, local: Local, fields: Message) -> Coroutine[Any, Any, Message]:
         """Begin to change keys together, exactly once; wait for the revision, or the failure.
@@ -158,7 +193,7 @@ class States:
             slot = await self._slot(lease)
         except StoreError as error:
             return _reason(error, is_open=False)
-        operations, conditions = _change(local, fields, lease)
+        operations, conditions = _change(local, fields, lease, session.offset)
         # Without this, late requests of the daemon before could take effect (`core.peers.session`).
         conditions.append(HasRevision(key=keys.daemon_key(lease), mod_revision=session.daemon_revision))
         writing = Writing(operations=tuple(operations), conditions=tuple(conditions), slot=slot, lease=lease)
@@ -171,8 +206,8 @@ class States:
             return _reason(failure, is_open=is_open)
         if isinstance(found, Settled) and found.revision:
             self.changed[local.group] += 1
-            return {"revision": found.revision}
-        return await self._refusal(local, fields, lease)
+            return {"revision": found.revision + self._offset()}
+        return await self._refusal(local, fields, lease, end)
 
     async def _slot(self, lease: int) -> Slot:
         """Return a slot for a write, after the end of all writes whose outcome is unknown."""
@@ -185,15 +220,28 @@ class States:
         self._slots, slot = self._slots.taken()
         return slot
 
-    async def _refusal(self, local: Local, fields: Message, lease: int) -> Message | None:
+    async def _refusal(self, local: Local, fields: Message, lease: int, end: float) -> Message | None:
         """Return the condition of the member that does not hold; None: it is one of the daemon."""
         if (token := fields["token"]) is not None:
             leading = (await self._etcd.get(keys.candidate_key(local.group, lease, local.peer.identifier))).entries
-            if not leading or leading[0].mod_revision != token:
+            if not leading or leading[0].mod_revision != to_revision(token, self._offset()):
                 return _failure("not_leader", f"the term {token} is over")
+        if await self._is_restoring():
+            return await self._await_restore(end)
         if fields["revisions"]:
             return _failure("changed", f"{', '.join(fields['revisions'])}: another member was faster")
         return None
+
+    async def _is_restoring(self) -> bool:
+        return bool((await self._etcd.get(keys.RESTORING_KEY)).entries)
+
+    async def _await_restore(self, end: float) -> Message | None:
+        """Return the failure of a write that a restore has kept out; None: that is over, so try again."""
+        while self._now() < end - MOST_RETRY_S:
+            await asyncio.sleep(RETRY_S)
+            if not await self._is_restoring():
+                return None
+        return _failure("etcd", "a backup is being restored; nothing was written")
 
     async def _settled(self, writing: Writing, end: float) -> tuple[Writing | Settled, StoreError | None]:
         """Send a write until its outcome is known, or the time is over.
@@ -236,7 +284,12 @@ class States:
         return asyncio.get_running_loop().time()
 
 
-def _change(local: Local, fields: Message, lease: int) -> tuple[list[Operation], list[Condition]]:
+def _refuse_changes(connection: Connection, fields: Message) -> None:
+    reason = f"the changes since {fields['since']} are not kept any more: they are from before a restore or a loss"
+    connection.send({"failed": {"id": fields["id"], **_failure("gone", reason)}})
+
+
+def _change(local: Local, fields: Message, lease: int, offset: int) -> tuple[list[Operation], list[Condition]]:
     """Return the operations that a member wishes, and its conditions."""
     prefix = keys.state_prefix(local.group, fields["state"])
     operations: list[Operation] = [
@@ -244,11 +297,13 @@ def _change(local: Local, fields: Message, lease: int) -> tuple[list[Operation],
         for key, value in fields["values"].items()
     ]
     conditions: list[Condition] = [
-        HasRevision(key=prefix + key, mod_revision=revision) for key, revision in fields["revisions"].items()
+        HasRevision(key=prefix + key, mod_revision=revision and to_revision(revision, offset))
+        for key, revision in fields["revisions"].items()
     ]
+    conditions.append(HasRevision(key=keys.RESTORING_KEY, mod_revision=0))
     if (token := fields["token"]) is not None:
         candidate = keys.candidate_key(local.group, lease, local.peer.identifier)
-        conditions.append(HasRevision(key=candidate, mod_revision=token))
+        conditions.append(HasRevision(key=candidate, mod_revision=to_revision(token, offset)))
     return operations, conditions
 
 

@@ -170,10 +170,10 @@ class EtcdStore:
                 return Listing(revision=revision, entries=tuple(sorted(entries, key=lambda entry: entry.key)))
             first = page.kvs[-1].key + b"\0"
 
-    async def pages(self, prefix: str, *, page_bytes: int) -> AsyncGenerator[Listing, None]:
-        """Yield all keys that begin with the prefix, as of one revision, in parts of about a size (linearizable)."""
+    async def pages(self, prefix: str, *, page_bytes: int, revision: int = 0) -> AsyncGenerator[Listing, None]:
+        """Yield all keys that begin with the prefix, in parts of about a size, as of a revision; 0: the newest one."""
         first, end = _prefix_range(prefix)
-        revision, most = 0, FIRST_PAGE_KEYS
+        most = FIRST_PAGE_KEYS
         while True:
             page = await self._read_page(first, end, revision, most)
             revision = revision or page.header.revision

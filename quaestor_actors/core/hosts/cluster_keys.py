@@ -6,6 +6,7 @@
     quaestor/clusters/{cluster}/claims/{agent}/{number}  the host that runs the member; under its lease
     quaestor/clusters/{cluster}/jobs/{agent}/{number}    the record of a floating job
     quaestor/clusters/{cluster}/steps/{agent}/{number}   the record of a floating one-off step
+    quaestor/clusters/{cluster}/offset                   a number that is added to all fencing tokens; after a restore
 
 All other values are the name of a host. Names are escaped as in the keys of locations. Keys that are spelled
 differently are ignored.
@@ -17,6 +18,7 @@ import re
 from collections.abc import Mapping
 
 from quaestor_actors.core.registry.location_key import escaped, plain
+from quaestor_actors.core.revision_offset import read_offset
 from quaestor_actors.core.spec import Slot
 from quaestor_actors.core.store import Condition, HasRevision, KeyValue
 
@@ -58,6 +60,16 @@ def step_key(cluster: str, slot: Slot) -> str:
     return f"{prefix_of(cluster)}steps/{_path(slot)}"
 
 
+def offset_key(cluster: str) -> str:
+    """Return the key of the number that is added to all fencing tokens: `core.revision_offset`."""
+    return f"{prefix_of(cluster)}offset"
+
+
+def to_token(entries: Mapping[str, KeyValue], cluster: str, revision: int) -> int:
+    """Return the fencing token of a claim that was created at a revision."""
+    return revision + read_offset(entries.get(offset_key(cluster)))
+
+
 def require_unchanged(entries: Mapping[str, KeyValue], key: str) -> Condition:
     """Return the condition that a key is still as in `entries`, or still missing."""
     found = entries.get(key)
@@ -72,13 +84,13 @@ def host_of(cluster: str, key: str) -> str | None:
 
 def slot_of(cluster: str, key: str) -> Slot | None:
     """Return the member whose place a key has, or None for other keys."""
-    slot = _slot(key)
+    slot = parse_slot(key)
     return slot if slot is not None and key == slot_key(cluster, slot) else None
 
 
 def claimed_by(cluster: str, key: str) -> Slot | None:
     """Return the member that a key claims, or None for other keys."""
-    slot = _slot(key)
+    slot = parse_slot(key)
     return slot if slot is not None and key == claim_key(cluster, slot) else None
 
 
@@ -86,7 +98,8 @@ def _path(slot: Slot) -> str:
     return f"{escaped(slot.agent)}/{slot.number}"
 
 
-def _slot(key: str) -> Slot | None:
+def parse_slot(key: str) -> Slot | None:
+    """Return the member that the end of any key names, or None."""
     path, _, number = key.rpartition("/")
     agent = path.rpartition("/")[2]
     return Slot(plain(agent), int(number)) if agent and _NUMBER.fullmatch(number) else None

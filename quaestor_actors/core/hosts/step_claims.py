@@ -55,7 +55,7 @@ class StepKeys:
     def find_digest(self, slot: Slot, token: int) -> str | None:
         """Return the digest of the run that has begun under a claim, and has no result in the store; else None."""
         record = self.entries.get(cluster_keys.step_key(self.cluster, slot))
-        if record is None or record.mod_revision != token:
+        if record is None or self._to_token(record.mod_revision) != token:
             return None
         run = step_record.find_running(self._find_runs(slot) or ())
         return run.digest if run is not None and run.host == self.host else None
@@ -67,7 +67,8 @@ class StepKeys:
         """
         for slot, result in sorted(needs.results.items()):
             claim = self.entries.get(cluster_keys.claim_key(self.cluster, slot))
-            counts = result.outcome is StepOutcome.SUCCEEDED or (claim and claim.create_revision == result.token)
+            is_claimed = claim is not None and self._to_token(claim.create_revision) == result.token
+            counts = result.outcome is StepOutcome.SUCCEEDED or is_claimed
             if counts and self.find_digest(slot, result.token) is not None:
                 key, runs = cluster_keys.step_key(self.cluster, slot), self._read_runs(slot)
                 text = step_record.format_runs(step_record.end_run(runs, result))
@@ -95,6 +96,9 @@ class StepKeys:
         if place not in self.entries or self.entries[place].value != holder or holder == self.host:
             return None
         return [Put(key=place, value=self.host)], self._require_unchanged(place, claim)
+
+    def _to_token(self, revision: int) -> int:
+        return cluster_keys.to_token(self.entries, self.cluster, revision)
 
     def _read_runs(self, slot: Slot) -> Runs:
         record = self.entries.get(cluster_keys.step_key(self.cluster, slot))

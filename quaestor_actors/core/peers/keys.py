@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from enum import StrEnum
+from sys import intern
 from typing import NamedTuple
 
 from quaestor_actors.core.registry.location_key import escaped, plain
@@ -10,7 +11,12 @@ from quaestor_actors.core.store import KeyValue
 
 PREFIX = "quaestor/peers/"
 """The beginning of the keys that each peers daemon follows."""
-_VALUES = "quaestor/values/"
+OFFSET_KEY = f"{PREFIX}/offset"
+"""Its value is added to the tokens of all groups, and to the revisions of their states: `core.revision_offset`."""
+RESTORING_KEY = f"{PREFIX}/restoring"
+"""It exists while a backup is restored, under the lease of that command. No state can be written then."""
+VALUES = "quaestor/values/"
+"""The beginning of the keys with values of groups and of shared states."""
 
 
 class Part(StrEnum):
@@ -33,6 +39,20 @@ class Parsed(NamedTuple):
     part: Part
     name: str
     """The rest of the key."""
+
+
+class ValueName(NamedTuple):
+    """A value of a group, or of one of its shared states."""
+
+    group: str
+    state: str
+    """Empty: it is a value of the group itself."""
+    key: str
+
+    @property
+    def path(self) -> str:
+        """Its key in the store."""
+        return state_prefix(self.group, self.state) + self.key if self.state else value_key(self.group, self.key)
 
 
 def member_key(group: str, identifier: str) -> str:
@@ -62,12 +82,12 @@ def daemon_key(lease: int) -> str:
 
 def value_key(group: str, key: str) -> str:
     """Return the key of a value that the group keeps."""
-    return f"{_VALUES}{escaped(group)}/{key}"
+    return f"{VALUES}{escaped(group)}/{key}"
 
 
 def state_prefix(group: str, state: str) -> str:
     """Return the beginning of the keys of a shared state. No value of a group begins like this."""
-    return f"{_VALUES}/{escaped(group)}/{escaped(state)}/"
+    return f"{VALUES}/{escaped(group)}/{escaped(state)}/"
 
 
 def slot_prefix(lease: int, daemon: str) -> str:
@@ -77,7 +97,7 @@ def slot_prefix(lease: int, daemon: str) -> str:
         lease: that of the daemon.
         daemon: a text that no other daemon has.
     """
-    return f"{_VALUES}//{lease:x}/{daemon}/"
+    return f"{VALUES}//{lease:x}/{daemon}/"
 
 
 def parse(key: str) -> Parsed | None:
@@ -89,6 +109,16 @@ def parse(key: str) -> Parsed | None:
     found = Parsed(plain(group), _PARTS[part], plain(name))
     # A name that another program has written in another way would be a second key of the same member.
     return found if (escaped(found.group), escaped(found.name)) == (group, name) else None
+
+
+def parse_value(path: str) -> ValueName | None:
+    """Return the name of the value with this key in the store, or None if there is no such value."""
+    match path.removeprefix(VALUES).split("/", 3):
+        case ["", group, state, key]:
+            found = ValueName(intern(plain(group)), intern(plain(state)), key)
+        case [group, *parts]:
+            found = ValueName(intern(plain(group)), "", "/".join(parts))
+    return found if found.group and found.path == path else None
 
 
 def is_of_member(candidate: KeyValue) -> bool:

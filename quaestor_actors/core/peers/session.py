@@ -50,6 +50,7 @@ from quaestor_actors.core.peers.session_state import (
     StoppedLeading,
     WatchProcess,
 )
+from quaestor_actors.core.revision_offset import read_offset
 from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Put
 from quaestor_actors.core.store_requests import (
     ChangeFailed,
@@ -440,6 +441,8 @@ def _change_groups(
     for event in events:
         if (parsed := keys.parse(event.key)) is not None:
             by_group.setdefault(parsed.group, []).append(event)
+        elif event.key == keys.OFFSET_KEY:
+            state = replace(state, offset=read_offset(event))
     effects: list[Effect] = []
     touched: dict[int, None] = {}
     for name, found in by_group.items():
@@ -482,6 +485,7 @@ def _adopt(state: Session, name: str, change: GroupChange, now: float, rules: Se
 
 
 def _known_keys(state: Session) -> Iterable[str]:
+    yield keys.OFFSET_KEY
     for name, group in state.groups.items():
         yield from (keys.member_key(name, each) for each in group.members)
         yield from group.candidates

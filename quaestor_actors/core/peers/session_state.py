@@ -158,6 +158,8 @@ class Session:
     groups: Table[str, Group] = field(default_factory=Table)
     revision: int = 0
     """The revision up to which the groups are known."""
+    offset: int = 0
+    """That of `keys.OFFSET_KEY`. Tokens here are the store's revisions; members see them with this added."""
     is_current: bool = False
     """Whether the groups were listed, and the watch can go on from there."""
     is_sure: bool = False
