@@ -11,8 +11,10 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterable
+from pathlib import Path
 from typing import NamedTuple, NoReturn
 
+from quaestor_actors.adapters.etcd.first_start import undo_unfinished_start
 from quaestor_actors.adapters.etcd.sockets import remove_dead_sockets
 from quaestor_actors.core.etcd.faults import careful_arguments
 from quaestor_actors.files import running_code
@@ -101,6 +103,7 @@ def running_etcd(name: str) -> int | None:
 def _become_etcd(parent: int, program: str) -> None:
     """Replace this process by the etcd for groups on this machine alone."""
     begin(parent, ALONE_NAME)
+    undo_unfinished_start(Path(ALONE_NAME))
     # There is nobody to compare its data with.
     become(program, ARGUMENTS, checks=False)
 

@@ -76,10 +76,15 @@ def test__the_command_of_the_refusal_moves_the_data_and_can_be_withdrawn(tmp_pat
     assert choose_etcd(data, search_path=search_path, joins=(3, 4)).minor == (3, 4)
 
 
-def test__a_founder_keeps_its_etcd_in_a_cluster_with_older_members(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("has_run", "chosen"), [(True, (3, 6)), (False, (3, 5))])
+def test__only_a_founder_keeps_its_etcd_in_a_cluster_with_older_members(
+    tmp_path: Path, chosen: tuple[int, ...], *, has_run: bool
+) -> None:
     search_path = install_all(tmp_path, "3.6.4")
     choose_etcd(tmp_path / "data", search_path=search_path)
-    assert choose_etcd(tmp_path / "data", search_path=search_path, joins=(3, 5)).minor == (3, 6)
+    if has_run:
+        (tmp_path / "data" / "member").mkdir()
+    assert choose_etcd(tmp_path / "data", search_path=search_path, joins=(3, 5)).minor == chosen
 
 
 def test__the_etcd_of_the_last_start_is_found_with_another_search_path(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Reads from etcd's database which version of etcd it belongs to.
+"""Reads from etcd's database which version of etcd it belongs to, and whether it was ever used.
 
 The file is a bbolt database: two header pages, of which the later one names the root of a tree of buckets. Each bucket
 is a tree of pages, or has its only page inside its own entry. Numbers have the machine's byte order.
@@ -20,6 +20,7 @@ _MAGIC: Final = 0xED0CDAED
 _PAGE: Final = struct.Struct("=8xHH4x")
 """The beginning of each page: its kind, and the number of its elements."""
 _BRANCH: Final = 1
+_LEAF: Final = 2
 _BRANCH_ELEMENT: Final = struct.Struct("=8xQ")
 _LEAF_ELEMENT: Final = struct.Struct("=4xIII")
 """The distance from the element to its key, and the sizes of the key and of the value behind it."""
@@ -34,14 +35,30 @@ def read_database_version(file: Path) -> Version:
     Raises:
         OSError: the file cannot be read.
     """
-    try:
-        with file.open("rb") as stream, mmap.mmap(stream.fileno(), 0, access=mmap.ACCESS_READ) as content:
-            cluster, meta = _read_buckets(content, b"cluster", b"meta")
-    except (FileNotFoundError, ValueError, struct.error, OverflowError, RecursionError):
-        return ()
+    cluster, meta = _read_file(file, b"cluster", b"meta") or ({}, {})
     stored = (cluster.get(b"clusterVersion", b""), meta.get(b"storageVersion", b""))
     versions = [numbers(each.decode("ascii", "ignore"))[:2] for each in stored]
     return max([*versions, _WITH_TERM if b"term" in meta else ()])
+
+
+def is_database_blank(file: Path) -> bool:
+    """Return whether a database exists, is sound, and has neither a member nor a key.
+
+    Raises:
+        OSError: the file cannot be read.
+    """
+    buckets = _read_file(file, b"members", b"cluster")
+    # Keys may be many, so they are read only if there is nothing else.
+    return buckets == [{}, {}] and _read_file(file, b"key") == [{}]
+
+
+def _read_file(file: Path, *names: bytes) -> list[dict[bytes, bytes]] | None:
+    """Return the content of buckets; None: the database is missing or damaged."""
+    try:
+        with file.open("rb") as stream, mmap.mmap(stream.fileno(), 0, access=mmap.ACCESS_READ) as content:
+            return _read_buckets(content, *names)
+    except (FileNotFoundError, ValueError, struct.error, OverflowError, RecursionError):
+        return None
 
 
 def _read_buckets(content: mmap.mmap, *names: bytes) -> list[dict[bytes, bytes]]:
@@ -51,6 +68,8 @@ def _read_buckets(content: mmap.mmap, *names: bytes) -> list[dict[bytes, bytes]]
 
     def walk(source: mmap.mmap | bytes, start: int) -> Iterator[tuple[bytes, bytes]]:
         kind, count = _PAGE.unpack_from(source, start)
+        if kind not in {_BRANCH, _LEAF}:
+            raise ValueError(f"a page of kind {kind}")
         for number in range(count):
             at = start + _PAGE.size + number * _LEAF_ELEMENT.size
             if kind == _BRANCH:

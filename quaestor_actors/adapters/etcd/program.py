@@ -7,7 +7,7 @@ import os
 import platform
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
@@ -114,11 +114,15 @@ def inspect_data(directory: Path, *, joins: Version = (), log: Path | None = Non
     # The database may be behind the log after a kill, and ahead of it after a snapshot from another member.
     stored = max(read_database_version(member / "snap" / "db"), read_log_version(log or member / "wal"))
     consents = (each.name.removeprefix(CONSENT_PREFIX) for each in directory.glob(f"{CONSENT_PREFIX}*"))
+    last = _read_last_start(directory / _LAST_START)
+    if last is not None and last.named is None and not member.exists():
+        # That choice has opened no data, so it gives no right to the data of a cluster.
+        last = replace(last, minor=())
     return EtcdData(
         directory=str(directory.absolute()),
         minor=max(stored, joins[:2]),
         consents=frozenset(numbers(each)[:2] for each in consents),
-        last_start=_read_last_start(directory / _LAST_START),
+        last_start=last,
     )
 
 

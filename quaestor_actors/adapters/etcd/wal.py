@@ -58,6 +58,24 @@ def has_had_leader(folder: Path) -> bool:
         return True
 
 
+def is_log_blank(directory: Path) -> bool:
+    """Return whether a log is missing, or has only the three records with which etcd creates it.
+
+    Raises:
+        OSError: the file cannot be read.
+    """
+    files = list(directory.glob("*.wal"))
+    if len(files) != 1 or files[0].stem.strip("0-"):
+        return not files
+    try:
+        records = list(_records(_head(files[0])))
+        return [_fields(each).get(1) for each in records[1:]] == [_IDENTITY, _SNAPSHOT] and not _is_of_leader(
+            records[2]
+        )
+    except (ValueError, struct.error, IndexError):
+        return False
+
+
 def read_log_version(directory: Path) -> Version:
     """Return the minor version that the newest file of a log last gives its cluster; empty: it gives none.
 

@@ -1,0 +1,32 @@
+"""Removes the files of an etcd that was killed during its first start, before it had stored anything.
+
+etcd creates its database, then its log, and only then writes the members into the log. It takes any log for data of an
+earlier start. So after a kill in between, it would run without members for good, and never serve.
+"""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+from quaestor_actors.adapters.etcd.database import is_database_blank
+from quaestor_actors.adapters.etcd.wal import is_log_blank
+
+
+def undo_unfinished_start(directory: Path, log: Path | None = None) -> None:
+    """Remove the database and the log if both are blank. Call this only while no etcd runs in the directory.
+
+    Args:
+        directory: the one that holds `member`.
+        log: the directory of the write-ahead log, if that is not in its usual place.
+
+    Raises:
+        OSError: they cannot be read or removed.
+    """
+    member = directory / "member"
+    log = log or member / "wal"
+    if is_database_blank(member / "snap" / "db") and is_log_blank(log) and not any(member.glob("snap/*.snap*")):
+        # The log goes first: without the database, it would no longer be recognised.
+        if log.exists():
+            shutil.rmtree(log)
+        shutil.rmtree(member)
