@@ -552,7 +552,7 @@ class Membership:
                 self._trouble_came(fields["reason"] or "")
             case "left":
                 self._end()
-            case "written" | "value" | "failed" | "handed" | "answered" | "state":
+            case "written" | "value" | "failed" | "handed" | "answered" | "state" | "stale":
                 self.outbox.receive(name, fields)
             case "message":
                 self._take_message(fields)

@@ -50,7 +50,8 @@ class KnownState(Mapping[str, Any]):
     def trouble(self) -> str:
         """Why this copy may be out of date, such as an etcd without a majority; empty: it is not."""
         known = self._membership
-        return known.why_over or self._copy.why_over or known.outbox.lack_of("states") or known.trouble
+        why_over = known.why_over or self._copy.why_over
+        return why_over or known.outbox.lack_of("states") or known.trouble or self._copy.trouble
 
     def __getitem__(self, key: str) -> Any:
         """Return a value from memory."""

@@ -32,11 +32,15 @@ class Feed(Request):
         """Take the name of the state, and the revision up to which it is known."""
         super().__init__("follow", {"state": state, "since": since, "unsafe": unsafe}, worker=0, wake=_nobody)
         self.state = state
+        self.trouble = ""
+        """Why the daemon may not have sent everything at present."""
 
     def receive(self, name: str, fields: Mapping[str, Any]) -> None:
         """Take an answer."""
         if name == "state":
             self.take(fields)
+        elif name == "stale":
+            self.trouble = fields["reason"] or ""
         else:
             super().receive(name, fields)
 
@@ -66,6 +70,7 @@ class Copy(Feed):
     def message(self) -> Message:
         """Ask for the whole state, of which a connection that broke may have brought a part."""
         self._arriving = []
+        self.trouble = "the state is being read"
         return super().message()
 
     @property
@@ -104,7 +109,7 @@ class Copy(Feed):
         if fields["has_more"]:
             return
         if fields["is_whole"]:
-            self._entries, self._is_shared = {}, False
+            self._entries, self._is_shared, self.trouble = {}, False, ""
         elif self._is_shared:
             self._entries, self._is_shared = dict(self._entries), False
         for key, text, revision in self._arriving:

@@ -1,26 +1,14 @@
 """The requests that a state machine makes to the shared store, and the events with which they are answered.
 
-Two machines follow the store: `core.registry.registrar` and `core.hosts.coordination`. Each holds one lease, lists the
-keys below its prefix, watches them, and writes. `adapters.etcd.store_thread` performs their requests.
+`core.follower` decides those about the lease, the list and the watch, and its owners decide the writes.
+`adapters.etcd.store_thread` performs them.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import StrEnum
 
 from quaestor_actors.core.store import NO_LEASE, Condition, Listing, Operation, WatchBatch
-
-
-class Following(StrEnum):
-    """How far a machine is in following the store."""
-
-    NOTHING = "nothing"
-    """No list or watch is under way; the next one begins at a set time."""
-    LISTING = "listing"
-    BEGINNING = "beginning"
-    """A watch was requested, and the store has not confirmed it yet."""
-    WATCHING = "watching"
 
 
 def refresh_pause_s(ttl_s: float) -> float:
@@ -78,8 +66,17 @@ class Watched:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Checked:
+    """The answer to `CheckKeys`."""
+
+    number: int
+    listing: Listing | None
+    """None: the store has not changed."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class FollowingFailed:
-    """The list failed, or the watch ended."""
+    """The list or the check failed, or the watch ended."""
 
     number: int
     reason: str
@@ -171,6 +168,15 @@ class WatchKeys:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class CheckKeys:
+    """List all keys beside the watch with this number, which goes on. Answer: Checked or FollowingFailed."""
+
+    number: int
+    unless_revision: int
+    """If the store still has this revision, nothing is listed."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Write:
     """Delete some keys, then put others under the lease. Answer: WriteDone or WriteFailed."""
 
@@ -190,4 +196,4 @@ class ChangeStore:
     conditions: tuple[Condition, ...]
 
 
-StoreRequest = GrantLease | KeepAlive | Revoke | ListAll | WatchKeys | Write | ChangeStore
+StoreRequest = GrantLease | KeepAlive | Revoke | ListAll | WatchKeys | CheckKeys | Write | ChangeStore

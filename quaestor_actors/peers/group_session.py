@@ -151,8 +151,8 @@ class GroupSession:
         if self._is_closed:
             return
         now, before = boot_clock(), self.state
-        if isinstance(event, LeaseHeld) and before.lease_asked_at is not None:
-            self.renewal_s = now - before.lease_asked_at
+        if isinstance(event, LeaseHeld):
+            self.renewal_s = now - before.follower.lease_asked_at
         self.state, effects = session.decide(before, event, now, self.rules)
         lease = 0 if self.state.lease is None else self.state.lease.number
         if lease != self._lease:
@@ -308,7 +308,7 @@ class GroupSession:
     def _set_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        at = session.next_deadline(self.state)
+        at = session.next_deadline(self.state, self.rules)
         # The loop's clock stands still while the machine sleeps. Then the next event brings the time.
         if at < inf:
             delay_s = max(0.0, at - boot_clock())

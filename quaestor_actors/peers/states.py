@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import Spawner
 from quaestor_actors.cluster.door import Message
+from quaestor_actors.core.follower import FIRST_RETRY_S, LAST_RETRY_S
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.session_state import Local, Session
 from quaestor_actors.core.peers.slots import Settled, Slot, Slots, Step, Writing
@@ -30,25 +31,21 @@ from quaestor_actors.core.store import (
     StoreUnavailableError,
 )
 from quaestor_actors.peers.connection import Connection
-from quaestor_actors.peers.followers import Follower, Tail
+from quaestor_actors.peers.followers import Reader, Watches
 from quaestor_actors.peers.stores import ChosenStore
 
 WRITE_S = 6.0
 """How long a write is repeated. Electing a new leader of etcd takes one or two seconds."""
-RETRY_S = 0.05
-MOST_RETRY_S = 0.5
 
 
 class _Following(NamedTuple):
     """A member's request to follow a state."""
 
-    connection: Connection
     group: str
     fields: Message
     lease: int
     """That of the daemon when the request came. While it is the same, etcd has not been replaced."""
-    prefix: str
-    task: asyncio.Task[None]
+    reader: Reader
 
 
 class States:
@@ -67,13 +64,12 @@ class States:
         """
         # A connection of its own, so that a large state never delays the lease.
         self._etcd = EtcdStore(store.spec, environ={}, log=logging.getLogger("etcd"), readable_key=keys.PREFIX)
-        self._loop = loop
         self._store = store
         self._session = session
         self._trouble = trouble
         self._following: dict[tuple[int, Any], _Following] = {}
         """By connection and the number that the member has given."""
-        self._tails: dict[str, tuple[Tail, asyncio.Task[None]]] = {}
+        self._watches = Watches(self._etcd, loop, self._offset)
         self._slots = Slots(prefix="", lease=0)
         self._writing: dict[tuple[int, Any], tuple[asyncio.Task[Any] | None, Slot | None]] = {}
         """By connection and the number that the member has given: the task of a write, and its present slot, if any."""
@@ -82,6 +78,8 @@ class States:
 
     async def close(self) -> None:
         """Close the connection to etcd."""
+        for each in self._following.values():
+            each.reader.leave()
         await self._etcd.close()
 
     # Following
@@ -92,25 +90,20 @@ class States:
         if fields["since"] is not None and fields["since"] < self._offset():
             _refuse_changes(connection, fields)
             return
-        prefix = keys.state_prefix(group, fields["state"])
-        if prefix not in self._tails:
-            tail = Tail(self._etcd, prefix, self._offset)
-            self._tails[prefix] = tail, self._loop.spawn(tail.run())
-        follower = Follower(self._etcd, connection, fields, prefix, self._tails[prefix][0])
+        reader = Reader(connection, fields["id"], fields["since"])
         # A faulty etcd is a reason to refuse the first look. Later, the state is in use.
-        task = self._loop.spawn(follower.run(partial(self._fault, is_accepted=fields["unsafe"])))
-        self._following[connection.number, fields["id"]] = _Following(
-            connection, group, fields, self._lease(), prefix, task
-        )
+        fault = partial(self._fault, is_accepted=fields["unsafe"])
+        self._watches.add(reader, keys.state_prefix(group, fields["state"]), fault)
+        self._following[connection.number, fields["id"]] = _Following(group, fields, self._lease(), reader)
 
     def follow_anew(self) -> None:
         """Send all copies again, because the offset has changed. Changes go on, unless etcd may be another one."""
-        for each in [each for each in self._following.values() if not each.task.done()]:
+        for each in [each for each in self._following.values() if each.reader.watch is not None]:
             if each.fields["since"] is None:
-                self.follow(each.connection, each.group, each.fields)
+                self.follow(each.reader.connection, each.group, each.fields)
             elif each.lease != self._lease():
-                self.forget(each.connection, each.fields["id"])
-                _refuse_changes(each.connection, each.fields)
+                self.forget(each.reader.connection, each.fields["id"])
+                _refuse_changes(each.reader.connection, each.fields)
 
     def _offset(self) -> int:
         return self._session().offset
@@ -129,10 +122,7 @@ class States:
             if writer is not None:
                 writer.cancel()
         if asked in self._following:
-            ended = self._following.pop(asked)
-            ended.task.cancel()
-            if all(each.prefix != ended.prefix for each in self._following.values()):
-                self._tails.pop(ended.prefix)[1].cancel()
+            self._following.pop(asked).reader.leave()
 
     def lost(self, connection: Connection) -> None:
         """Note the end of a connection."""
@@ -176,7 +166,7 @@ class States:
                 self._writing[asked] = asyncio.current_task(), None
                 if (outcome := await self._outcome(asked, local, fields, end)) is not None:
                     return outcome
-                await asyncio.sleep(RETRY_S)
+                await asyncio.sleep(FIRST_RETRY_S)
             return _failure("etcd", "the member has not waited; nothing was written")
         finally:
             self._writing.pop(asked, None)
@@ -237,8 +227,8 @@ class States:
 
     async def _await_restore(self, end: float) -> Message | None:
         """Return the failure of a write that a restore has kept out; None: that is over, so try again."""
-        while self._now() < end - MOST_RETRY_S:
-            await asyncio.sleep(RETRY_S)
+        while self._now() < end - LAST_RETRY_S:
+            await asyncio.sleep(FIRST_RETRY_S)
             if not await self._is_restoring():
                 return None
         return _failure("etcd", "a backup is being restored; nothing was written")
@@ -249,7 +239,7 @@ class States:
         Returns:
             The write or its outcome, and the reason why etcd refuses it, or does not answer.
         """
-        pause_s, reason = RETRY_S, None
+        pause_s, reason = FIRST_RETRY_S, None
         while True:
             try:
                 found = await self._sent(writing)
@@ -263,7 +253,7 @@ class States:
                 if self._trouble() or self._now() > end:
                     return writing, reason or error
                 await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, MOST_RETRY_S)
+                pause_s = min(2 * pause_s, LAST_RETRY_S)
             except StoreError as error:
                 return writing, error
             else:

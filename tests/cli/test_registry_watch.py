@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from quaestor_actors.cli.asking.registry_store import read_snapshot
 from quaestor_actors.cli.asking.registry_watch import StoreWatch
 from quaestor_actors.cli.drawing.registry import EntryChange, location_text
 from quaestor_actors.core.store import (
@@ -60,7 +59,7 @@ def follow(store: ScriptedStore) -> list[str]:
 
     async def run() -> None:
         as_store: Store = store  # type: ignore[assignment]  # only what a watch uses
-        await StoreWatch(as_store, show=show, say=told.append).run(await read_snapshot(as_store))
+        await StoreWatch(as_store, show=show, say=told.append).run({})
 
     with pytest.raises(StoreDeniedError):
         asyncio.run(run())
@@ -98,13 +97,16 @@ def test__watch__continues_after_the_listing_and_shows_each_change_once() -> Non
 def test__outage__is_reported_once_and_missed_changes_are_shown() -> None:
     store = ScriptedStore(
         listings=iter(
-            [Listing(revision=7, entries=(stored("a", 3),)), Listing(revision=9, entries=(stored("b", 9),))] * 2
+            [
+                Listing(revision=revision, entries=(stored(host, 3),))
+                for revision, host in ((7, "a"), (9, "b"), (10, "a"))
+            ]
         ),
         watches=iter(
             [
                 (WatchBatch(revision=7), StoreUnavailableError("no connection to 10.0.0.7:2379")),
                 (StoreUnavailableError("no answer from 10.0.0.7:2379"),),
-                (WatchBatch(revision=7), REFUSAL),
+                (WatchBatch(revision=10), REFUSAL),
             ]
         ),
     )
@@ -113,7 +115,7 @@ def test__outage__is_reported_once_and_missed_changes_are_shown() -> None:
         "no connection to 10.0.0.7:2379; waiting until it answers again",
         "etcd at 10.0.0.7:2379 answers again",
     ]
-    assert store.from_revisions == [8, 10, 8]
+    assert store.from_revisions == [8, 10, 11]
 
 
 def test__compaction__lists_again() -> None:

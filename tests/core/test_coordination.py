@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 from support.coordination_world import agreed
 
+from quaestor_actors.core.follower import FIRST_RETRY_S, REFUSED_RETRY_S
 from quaestor_actors.core.hosts import cluster_keys, coordination
-from quaestor_actors.core.hosts.coordination import RETRY_S, CoordinationRules, Effect, Event, KillSlots
+from quaestor_actors.core.hosts.coordination import CoordinationRules, Effect, Event, KillSlots
 from quaestor_actors.core.hosts.grants import Grant, RunningChanged, Term
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import NO_LEASE, Deleted, KeyValue, Listing, WatchBatch
@@ -65,10 +66,10 @@ class Host:
 
     def read(self, *entries: KeyValue, revision: int = 9) -> list[Effect]:
         listing = Listing(revision=revision, entries=(agreed(RULES), *entries))
-        return self.on(Listed(number=self.state.follow_number, listing=listing))
+        return self.on(Listed(number=self.state.follower.number, listing=listing))
 
     def hear(self, *events: KeyValue | Deleted, revision: int = 10) -> list[Effect]:
-        return self.on(Watched(number=self.state.follow_number, batch=WatchBatch(revision=revision, events=events)))
+        return self.on(Watched(number=self.state.follower.number, batch=WatchBatch(revision=revision, events=events)))
 
     def deadline(self) -> float | None:
         return coordination.next_deadline(self.state, self.now, RULES)
@@ -114,8 +115,8 @@ def test__lease__is_kept_alive_every_refresh(running: Host) -> None:
 def test__failure_to_keep_the_lease_alive__is_followed_by_another_try_soon(running: Host) -> None:
     running.wait(RULES.refresh_s)
     assert running.on(FAILED) == []
-    assert running.deadline() == running.now + RETRY_S
-    assert running.wait(RETRY_S) == [KeepAlive(lease=LEASE)]
+    assert running.deadline() == running.now + FIRST_RETRY_S
+    assert running.wait(FIRST_RETRY_S) == [KeepAlive(lease=LEASE)]
     assert running.state.trouble == "no answer"
     running.on(HELD)
     assert running.state.trouble is None
@@ -177,14 +178,14 @@ def test__host_whose_lease_is_kept_alive_after_all__may_run_its_members_again_if
     running.wait(RULES.ttl_s)
     before = running.state.grant
     running.on(FAILED)
-    assert running.wait(RETRY_S) == [
+    assert running.wait(FIRST_RETRY_S) == [
         KillSlots(
             slots=frozenset({SLOT}), reason="the host's lease could not be kept alive, so another host may run it"
         ),
         KeepAlive(lease=LEASE),
     ]
     running.on(RunningChanged(running=frozenset(), grant=before))
-    assert running.on(HELD) == [ListAll(number=running.state.follow_number)]
+    assert running.on(HELD) == [ListAll(number=running.state.follower.number)]
     assert running.read(*ALL)[0] == Grant(number=before + 1, slots={SLOT: CLAIM.create_revision})
 
 
@@ -211,7 +212,7 @@ def test__ended_lease__members_are_killed_and_a_new_lease_and_all_keys_are_reque
     grant, kill, *rest = running.on(LeaseGone(lease=LEASE))
     assert isinstance(grant, Grant)
     assert isinstance(kill, KillSlots)
-    assert rest == [GrantLease(ttl_s=10.0), ListAll(number=running.state.follow_number)]
+    assert rest == [GrantLease(ttl_s=10.0), ListAll(number=running.state.follower.number)]
 
 
 # Successors of a dead actor
@@ -290,7 +291,7 @@ def test__member_that_restarts_after_the_lease_was_lost__is_killed_before_anythi
 
 def test__member_that_is_stopping_when_the_watch_breaks__may_finish(running: Host) -> None:
     running.hear(ELSEWHERE)
-    assert running.on(FollowingFailed(number=running.state.follow_number, reason="broken")) == []
+    assert running.on(FollowingFailed(number=running.state.follower.number, reason="broken")) == []
 
 
 # Following the store
@@ -307,7 +308,7 @@ def test__keys__are_listed_and_then_watched_from_the_next_revision(host: Host) -
 
 def test__answer_of_an_older_list_or_watch__is_dropped(running: Host) -> None:
     before = running.state
-    old = running.state.follow_number - 1
+    old = running.state.follower.number - 1
     gone = Deleted(key=CLAIM.key, mod_revision=10)
     for event in (
         Listed(number=old, listing=Listing(revision=10, entries=())),
@@ -319,9 +320,9 @@ def test__answer_of_an_older_list_or_watch__is_dropped(running: Host) -> None:
 
 
 def test__broken_watch__all_keys_are_listed_again_soon_and_members_run_on(running: Host) -> None:
-    assert running.on(FollowingFailed(number=running.state.follow_number, reason="broken")) == []
-    assert running.deadline() == running.now + RETRY_S
-    (again,) = running.wait(RETRY_S)
+    assert running.on(FollowingFailed(number=running.state.follower.number, reason="broken")) == []
+    assert running.deadline() == running.now + FIRST_RETRY_S
+    (again,) = running.wait(FIRST_RETRY_S)
     assert isinstance(again, ListAll)
     assert isinstance(running.read(*ALL)[0], WatchKeys)
     assert running.state.granted == {SLOT: CLAIM.create_revision}
@@ -331,7 +332,7 @@ def test__store_that_has_lost_data__is_listed_again(host: Host) -> None:
     host.wait(0)
     host.read(HOST, revision=20)
     host.hear(revision=3)
-    assert isinstance(host.wait(RETRY_S)[0], ListAll)
+    assert isinstance(host.wait(FIRST_RETRY_S)[0], ListAll)
 
 
 def test__during_a_change__nothing_is_listed(host: Host) -> None:
@@ -339,10 +340,10 @@ def test__during_a_change__nothing_is_listed(host: Host) -> None:
     host.on(HELD)
     changes = [effect for effect in [*host.read(), *host.hear(revision=9)] if isinstance(effect, ChangeStore)]
     assert len(changes) == 1
-    host.on(FollowingFailed(number=host.state.follow_number, reason="broken"))
-    assert host.wait(RETRY_S) == []
+    host.on(FollowingFailed(number=host.state.follower.number, reason="broken"))
+    assert host.wait(FIRST_RETRY_S) == []
     answer = StoreChanged(number=changes[0].number, succeeded=True, revision=10)
-    assert host.on(answer) == [ListAll(number=host.state.follow_number)]
+    assert host.on(answer) == [ListAll(number=host.state.follower.number)]
 
 
 def test__wiped_store__is_changed_again_in_spite_of_its_low_revisions(host: Host) -> None:
@@ -350,8 +351,8 @@ def test__wiped_store__is_changed_again_in_spite_of_its_low_revisions(host: Host
     host.on(HELD)
     host.read(revision=5000)
     host.on(StoreChanged(number=1, succeeded=True, revision=5001))
-    assert host.on(FollowingFailed(number=host.state.follow_number, reason="broken")) == []
-    host.wait(RETRY_S)
+    assert host.on(FollowingFailed(number=host.state.follower.number, reason="broken")) == []
+    host.wait(FIRST_RETRY_S)
     assert any(isinstance(effect, ChangeStore) for effect in host.read(revision=1))
 
 
@@ -360,6 +361,18 @@ def test__change_of_unknown_outcome__everything_is_listed_before_the_next(host: 
     host.on(HELD)
     host.read()
     assert host.on(ChangeFailed(number=1, reason="no answer")) == []
-    assert [type(effect) for effect in host.wait(RETRY_S)] == [ListAll]
+    assert [type(effect) for effect in host.wait(FIRST_RETRY_S)] == [ListAll]
     assert [type(effect) for effect in host.read()] == [WatchKeys]
     assert [type(effect) for effect in host.wait(0.5)] == [ChangeStore]
+
+
+def test__refused_change__is_repeated_late_and_is_trouble_until_then(host: Host) -> None:
+    host.wait(0)
+    host.on(HELD)
+    host.read()
+    host.on(ChangeFailed(number=1, reason="denied", refused=True))
+    host.wait(FIRST_RETRY_S)
+    effects = [*host.read(), *host.hear(revision=9), *host.wait(REFUSED_RETRY_S - 0.1), *host.on(HELD)]
+    assert not any(isinstance(effect, ChangeStore) for effect in effects)
+    assert host.state.trouble == "denied"
+    assert any(isinstance(effect, ChangeStore) for effect in host.wait(0.1))

@@ -7,8 +7,9 @@ from dataclasses import replace
 import pytest
 from support.coordination_world import agreed
 
+from quaestor_actors.core.follower import FIRST_RETRY_S
 from quaestor_actors.core.hosts import cluster_keys, coordination
-from quaestor_actors.core.hosts.coordination import RETRY_S, CoordinationRules, Effect, Event, KillSlots
+from quaestor_actors.core.hosts.coordination import CoordinationRules, Effect, Event, KillSlots
 from quaestor_actors.core.hosts.grants import Grant, Leaving, RunningChanged
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import (
@@ -67,7 +68,7 @@ class Host:
         self.on(ClockAdvanced())
         self.on(LeaseHeld(lease=LEASE, ttl_s=rules.ttl_s))
         listing = Listing(revision=9, entries=(agreed(rules, replace(rules, host="a2")), *entries))
-        self.first = self.on(Listed(number=self.state.follow_number, listing=listing))
+        self.first = self.on(Listed(number=self.state.follower.number, listing=listing))
 
     def on(self, event: Event, *, after_s: float = 0.0) -> list[Effect]:
         self.now += after_s
@@ -77,7 +78,7 @@ class Host:
     def hear(self, *events: KeyValue | Deleted) -> list[Effect]:
         revision = max(event.mod_revision for event in events)
         batch = WatchBatch(revision=revision, events=events)
-        return self.on(Watched(number=self.state.follow_number, batch=batch))
+        return self.on(Watched(number=self.state.follower.number, batch=batch))
 
     def runs(self, *slots: Slot, behind: int = 0) -> list[Effect]:
         """Report the running members; `behind`: how many grants are not applied yet."""
@@ -133,8 +134,8 @@ def test__change_that_the_watch_delivers_before_its_answer__still_waits_for_the_
 def test__change_whose_conditions_do_not_hold__is_decided_again_soon() -> None:
     host = Host()
     assert not changes(host.on(StoreChanged(number=1, succeeded=False, revision=12)))
-    assert coordination.next_deadline(host.state, host.now, RULES) == host.now + RETRY_S
-    assert len(changes(host.on(ClockAdvanced(), after_s=RETRY_S))) == 1
+    assert coordination.next_deadline(host.state, host.now, RULES) == host.now + FIRST_RETRY_S
+    assert len(changes(host.on(ClockAdvanced(), after_s=FIRST_RETRY_S))) == 1
 
 
 def test__host_whose_lease_is_nearly_over__changes_nothing() -> None:
@@ -286,7 +287,7 @@ def test__host_without_members_that_leaves__releases_its_claims_and_revokes_its_
     assert released.operations == (Delete(key=CLAIM.key),)
     host.on(StoreChanged(number=2, succeeded=True, revision=11))
     assert host.hear(Deleted(key=CLAIM.key, mod_revision=11)) == [Revoke(lease=LEASE)]
-    assert host.on(ClockAdvanced(), after_s=60) == []
+    assert host.on(ClockAdvanced(), after_s=30) == []
 
 
 def test__leaving_host__claims_nothing_and_does_not_coordinate() -> None:
@@ -301,7 +302,7 @@ def test__leaving_host__claims_nothing_and_does_not_coordinate() -> None:
 def test__leaving_host__keeps_its_lease_until_all_agents_have_confirmed_that_nothing_runs(said: str) -> None:
     host = Host(FOLLOWS)
     host.on(StoreChanged(number=1, succeeded=False, revision=9))
-    effects = host.on(Leaving(), after_s=RETRY_S)
+    effects = host.on(Leaving(), after_s=FIRST_RETRY_S)
     if said == "older":
         effects += host.runs(behind=1)
     assert not any(isinstance(effect, Revoke) for effect in effects)
@@ -311,7 +312,7 @@ def test__leaving_host__keeps_its_lease_until_all_agents_have_confirmed_that_not
 def test__host_that_leaves_during_an_outage_of_the_store__stops_its_members() -> None:
     host = Host(HERE, FOLLOWS, PLACE, CLAIM)
     host.runs(SLOT)
-    host.on(FollowingFailed(number=host.state.follow_number, reason="broken"))
+    host.on(FollowingFailed(number=host.state.follower.number, reason="broken"))
     assert grants(host.on(Leaving())) == [{}]
     assert not any(isinstance(effect, Revoke) for effect in host.runs())
 

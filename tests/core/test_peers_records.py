@@ -14,9 +14,9 @@ from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import LOST, Group, HandOver, applied, hand_over_value, reason_value
 from quaestor_actors.core.peers.keys import Parsed, Part
 from quaestor_actors.core.peers.peer import Peer, decode, encode, to_document
-from quaestor_actors.core.peers.table import Table
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store import Deleted, KeyValue
+from quaestor_actors.core.table import Table
 
 names = st.text(min_size=1, max_size=8) | st.text("ab/%25F", min_size=1, max_size=6)
 metadata = st.dictionaries(

@@ -49,7 +49,7 @@ def test__user_that_etcd_refuses__cannot_join() -> None:
     assert any(isinstance(effect, GrantLease) for effect in effects)
     state, effects = session.decide(state, LeaseFailed(reason=DENIED, refused=True), 0.1, RULES)
     assert refusals(effects) == REFUSED
-    assert session.next_deadline(state) == pytest.approx(5.0)
+    assert session.next_deadline(state, RULES) == pytest.approx(5.0)
 
 
 def test__user_that_may_not_read__cannot_join() -> None:
@@ -76,7 +76,7 @@ def test__members__stay_while_etcd_fails_and_the_daemon_tries_less_and_less_ofte
         daemon.join(number, "shop")
     state, now, requests = daemon.state, 0.0, 0
     for _ in range(2000):
-        now = session.next_deadline(state)
+        now = session.next_deadline(state, RULES)
         if now > 60.0:
             break
         state, effects = session.decide(state, ClockAdvanced(), now, RULES)

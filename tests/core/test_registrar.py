@@ -8,7 +8,8 @@ import pytest
 from support.registrar_world import FOLLOW, LEASE, WRITE, Host, World, at, key_at
 from support.simulated_store import NEVER_S
 
-from quaestor_actors.core.registry.registrar import FIRST_RETRY_S, LAST_RETRY_S, REFUSED_RETRY_S, REWRITE_S, store_state
+from quaestor_actors.core.follower import FIRST_RETRY_S, LAST_RETRY_S, REFUSED_RETRY_S
+from quaestor_actors.core.registry.registrar import REWRITE_S, store_state
 from quaestor_actors.core.registry.registrar_state import OwnComplete, RegistrarRules, StoreState
 from quaestor_actors.core.store import NO_LEASE
 from quaestor_actors.core.store_requests import (

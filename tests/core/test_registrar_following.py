@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 from support.registrar_world import FOLLOW, LEASE, Host, World, at, key_at
 
-from quaestor_actors.core.registry.registrar import FIRST_RETRY_S, LAST_RETRY_S, REFUSED_RETRY_S
+from quaestor_actors.core.follower import FIRST_RETRY_S, LAST_RETRY_S, REFUSED_RETRY_S
 from quaestor_actors.core.registry.registrar_state import Event, OwnComplete, RegistrarRules, Warn
 from quaestor_actors.core.store import Listing, WatchBatch
 from quaestor_actors.core.store_requests import FollowingFailed, ListAll, Listed, Watched, WatchKeys
@@ -29,43 +29,14 @@ def test__store__is_listed_and_then_watched_from_the_next_revision(world: World)
     assert host.all(WatchKeys) == [WatchKeys(number=2, from_revision=world.store.revision + 1)]
 
 
-def test__broken_watch__is_resumed_after_the_last_delivered_change(world: World) -> None:
+def test__broken_watch__is_replaced_by_a_list_after_a_delay(world: World) -> None:
     host = world.start()
     world.store.put(key_at(1))
-    host.answer(FOLLOW)
-    last = world.store.revision
-    world.store.put(key_at(2))
     host.fail(FOLLOW)
-    assert not host.all(WatchKeys)
-    world.pass_time(FIRST_RETRY_S)
-    assert [watch.from_revision for watch in host.all(WatchKeys)] == [last + 1]
-    world.settle()
-    assert host.ports() == [1, 2]
     assert not host.all(ListAll)
-
-
-def test__first_batch_of_a_watch__does_not_change_the_revision_to_resume_from(world: World) -> None:
-    host = world.start()
-    last = world.store.revision
-    host.fail(FOLLOW)
-    for port in range(1, 9):
-        world.store.put(key_at(port))
-    world.pass_time(FIRST_RETRY_S)
-    host.answer(FOLLOW)
-    host.fail(FOLLOW)
-    world.pass_time(FIRST_RETRY_S)
-    assert [watch.from_revision for watch in host.all(WatchKeys)] == [last + 1, last + 1]
-
-
-def test__watch_that_delivered_a_part__is_resumed_after_that_part(world: World) -> None:
-    host = world.start()
-    world.store.put(key_at(1))
-    delivered = world.store.revision
-    world.store.put(key_at(2))
-    host.deliver(1)
-    host.fail(FOLLOW)
-    world.pass_time(FIRST_RETRY_S)
-    assert [watch.from_revision for watch in host.all(WatchKeys)] == [delivered + 1]
+    world.pass_time(FIRST_RETRY_S, answering=True)
+    assert len(host.all(ListAll)) == 1
+    assert host.ports() == [1]
 
 
 def test__compacted_store__is_listed_after_a_pause(world: World) -> None:
@@ -93,7 +64,7 @@ def test__store_that_has_lost_its_data__is_listed_and_written_again(world: World
     world.pass_time(2.0, answering=True)
     assert host.all(ListAll)
     assert world.store.under(host.state.lease) == {key_at(1)}
-    assert host.state.revision == world.store.revision
+    assert host.state.follower.revision == world.store.revision
 
 
 def test__without_a_lease__the_store_is_listed_after_an_outage(world: World) -> None:
@@ -113,7 +84,7 @@ def test__without_a_lease__the_store_is_listed_after_an_outage(world: World) -> 
 
 def test__late_answer_to_an_abandoned_watch_or_list__is_dropped(world: World) -> None:
     host = world.start()
-    number = host.state.follow_number
+    number = host.state.follower.number
     host.on(FollowingFailed(number=number, reason="no answer"))
     before = host.state
     batch = WatchBatch(revision=99)

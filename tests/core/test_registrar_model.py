@@ -14,9 +14,10 @@ from support.profiles import examples
 from support.registrar_world import FOLLOW, WRITE, Host, Pending, World, at, key_at, performed
 from support.simulated_store import NEVER_S
 
+from quaestor_actors.core.follower import REFUSED_RETRY_S
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.registry.location_key import key_of, location_of
-from quaestor_actors.core.registry.registrar import REFUSED_RETRY_S, store_state
+from quaestor_actors.core.registry.registrar import store_state
 from quaestor_actors.core.registry.registrar_state import OwnComplete, RegistrarRules, StoreState
 from quaestor_actors.core.store import NO_LEASE
 

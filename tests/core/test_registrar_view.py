@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 from support.registrar_world import FOLLOW, LEASE, WRITE, Host, World, at, key_at
 
+from quaestor_actors.core.follower import FIRST_RETRY_S, LAST_RETRY_S
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.registry.location_key import key_of
-from quaestor_actors.core.registry.registrar import FIRST_RETRY_S, LAST_RETRY_S, OUTAGE_S, store_state
+from quaestor_actors.core.registry.registrar import OUTAGE_S, store_state
 from quaestor_actors.core.registry.registrar_state import NotifyFollowers, OwnComplete, RegistrarRules, StoreState
 
 RULES = RegistrarRules()

@@ -32,8 +32,8 @@ FAULTS_OF_PEERS = (
     Fault(
         name="peers: a lease that etcd confirms at its end has all its keys",
         file="core/peers/session.py",
-        old="return replace(_stop_following(state, now), is_sure=False), [], ()",
-        new="return _stop_following(state, now), [], ()",
+        old="return replace(state, is_sure=False), [], ()",
+        new="return state, [], ()",
         tests=_TERMS,
     ),
     Fault(
@@ -52,9 +52,9 @@ FAULTS_OF_PEERS = (
     ),
     Fault(
         name="peers: a lease is counted from the answer of etcd",
-        file="core/peers/session.py",
-        old="asked_at = now if state.lease_asked_at is None else state.lease_asked_at",
-        new="asked_at = now",
+        file="core/follower.py",
+        old="ends_at=asked_at + min(",
+        new="ends_at=now + min(",
         tests=_TERMS,
     ),
     Fault(
@@ -66,9 +66,9 @@ FAULTS_OF_PEERS = (
     ),
     Fault(
         name="peers: without etcd, the daemon is busy with a timer",
-        file="core/peers/session.py",
-        old="            state = replace(state, follow_at=inf)\n",
-        new="            pass\n",
+        file="core/follower.py",
+        old="    if state.follow_at is not None and now >= state.follow_at:\n",
+        new="    if state.follow_at is not None and now >= state.follow_at and may_list:\n",
         tests=_TERMS,
     ),
     Fault(

@@ -11,6 +11,7 @@ _REGISTRAR = (
     "tests/core/test_registrar_view.py",
     "tests/core/test_registrar_model.py",
 )
+_FOLLOWER = ("tests/core/test_follower.py",)
 _KEYS = ("tests/core/test_location_key.py",)
 _VIEW = (
     "tests/core/test_live_view.py",
@@ -59,40 +60,52 @@ FAULTS_OF_THE_REGISTRY = (
     ),
     Fault(
         name="store: keys are not written again after the lease has ended",
-        file="core/registry/registrar.py",
-        old="        must_list=True,\n        hold_until=now + rules.hold_s,\n",
-        new="        hold_until=now + rules.hold_s,\n",
+        file="core/follower.py",
+        old='return list_again(state, "the lease has ended", now), ',
+        new="return state, ",
         tests=_REGISTRAR,
     ),
     Fault(
         name="store: a watch begins one revision too late",
-        file="core/registry/registrar.py",
-        old="from_revision=state.revision + 1)",
-        new="from_revision=state.revision + 2)",
+        file="core/follower.py",
+        old="else state.revision + 1",
+        new="else state.revision + 2",
         tests=_REGISTRAR,
     ),
     Fault(
         name="store: keys are not listed again after a compaction",
-        file="core/registry/registrar.py",
-        old="        case FollowingFailed(compacted=True):\n"
-        "            return replace(_stop_following(state, now + FIRST_RETRY_S), must_list=True), set(), []",
-        new="        case FollowingFailed(compacted=True):\n"
-        "            return _stop_following(state, now + FIRST_RETRY_S), set(), []",
+        file="core/follower.py",
+        old="return list_again(state, event.reason, now + FIRST_RETRY_S), None",
+        new="return resume(state, now + FIRST_RETRY_S), None",
         tests=_REGISTRAR,
     ),
     Fault(
         name="store: an answer to an older request counts",
-        file="core/registry/registrar.py",
-        old="            if event.number != state.follow_number:\n                return state, set(), []\n",
+        file="core/follower.py",
+        old="        case _ if event.number != state.number:\n            return state, None\n",
         new="",
         tests=_REGISTRAR,
     ),
     Fault(
         name="store: no pause after a failure",
-        file="core/registry/registrar.py",
+        file="core/follower.py",
         old="return min(max(FIRST_RETRY_S, away_s / 5), LAST_RETRY_S)",
         new="return 0.0",
         tests=_REGISTRAR,
+    ),
+    Fault(
+        name="store: a check finds no lost change",
+        file="core/follower.py",
+        old="missing = frozenset(differing.difference(check.delivered))",
+        new="missing: frozenset[str] = frozenset()",
+        tests=_FOLLOWER,
+    ),
+    Fault(
+        name="store: a change that overtakes a check counts as lost",
+        file="core/follower.py",
+        old="differing.difference(check.delivered)",
+        new="differing",
+        tests=_FOLLOWER,
     ),
     Fault(
         name="store: keys of other clusters are deleted",

@@ -10,12 +10,14 @@ from random import Random
 from typing import Any
 from unittest.mock import patch
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support import jumping_loop
 from support.profiles import examples
 
 from quaestor_actors.adapters.etcd.memory import MemoryStore
+from quaestor_actors.cluster.errors import ChangesLostError
 from quaestor_actors.cluster.state_copy import Copy, Feed, Log
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.session_state import Session
@@ -49,7 +51,7 @@ class Member:
         self.feed.receive("state", json.loads(line)["state"])
 
     def send(self, message: dict[str, Any]) -> None:
-        self.feed.receive("failed", message["failed"])
+        self.feed.receive(*message.popitem())
 
     def hang(self) -> None:
         self._room.clear()
@@ -103,7 +105,16 @@ class World:
         async with aclosing(self.store.watch(prefix, from_revision=from_revision)) as batches:
             async for batch in batches:
                 await self._travel()
+                if self.random.random() < 0.3 and batch.events:
+                    # A watch that catches up gets several revisions at once.
+                    batch = await self._with_later_changes(batch, batches)  # noqa: PLW2901
                 yield batch
+
+    async def _with_later_changes(self, batch: WatchBatch, batches: AsyncGenerator[WatchBatch, None]) -> WatchBatch:
+        if self.journal[-1][2] <= batch.revision:
+            return batch
+        later = await anext(batches)
+        return WatchBatch(revision=later.revision, events=batch.events + later.events)
 
     # What happens
 
@@ -156,7 +167,7 @@ class World:
         present = {entry.key.removeprefix(PREFIX): (entry.value, entry.mod_revision) for entry in entries}
         for member in self.members:
             if isinstance(member.feed, Copy):
-                assert dict(member.feed.whole()) == present
+                assert (dict(member.feed.whole()), member.feed.trouble) == (present, "")
             elif isinstance(member.feed, Log):
                 self.check(member.feed)
         for task in self.tasks:
@@ -178,6 +189,20 @@ def test__state_whose_parts_are_sent_anew__has_nothing_of_the_first_ones() -> No
     copy.take({"revision": 3, "entries": [deleted], "is_whole": True, "has_more": True})
     copy.take({"revision": 9, "entries": [present], "is_whole": True, "has_more": False})
     assert list(copy.whole()) == ["fig"]
+
+
+def test__changes_that_begin_at_a_compaction__count_as_lost_because_etcd_may_drop_a_deletion_there() -> None:
+    async def story() -> None:
+        world = World(Random(0), 0.0)
+        member = Member(0, Log("stock", await world.store.put(PREFIX + "fig", "1")))
+        await world.store.delete(PREFIX + "fig")
+        await world.compact()
+        world.daemon.follow(member, "shop", {**member.feed.fields, "id": 1})  # type: ignore[arg-type]
+        await asyncio.sleep(1)
+        with pytest.raises(ChangesLostError):
+            member.feed.outcome()
+
+    jumping_loop.run(story())
 
 
 @settings(max_examples=examples(1000), deadline=None)

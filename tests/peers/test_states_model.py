@@ -16,9 +16,10 @@ from support import jumping_loop
 from support.profiles import examples
 
 from quaestor_actors.adapters.etcd.memory import MemoryStore
+from quaestor_actors.core.follower import Follower, Lease
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.peer import Peer
-from quaestor_actors.core.peers.session_state import Lease, Local, Session
+from quaestor_actors.core.peers.session_state import Local, Session
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.store import (
     Condition,
@@ -127,7 +128,7 @@ class World:
         lease = (await self.store.grant(1e9)).lease
         candidate = keys.candidate_key("shop", lease, "a")
         self.token = await self.store.put(candidate, "a", lease=lease)
-        self.session = Session(lease=Lease(number=lease, ends_at=1e9))
+        self.session = Session(follower=Follower(lease=Lease(number=lease, ends_at=1e9)))
 
     def start_daemon(self) -> None:
         with patch.object(states, "EtcdStore", lambda *_, **__: self):
@@ -148,7 +149,7 @@ class World:
         lease = self.session.lease.number
         with suppress(StoreError):
             revision = await self.store.put(keys.daemon_key(lease), "", lease=lease)
-            self.session = Session(lease=self.session.lease, daemon_revision=revision)
+            self.session = Session(follower=self.session.follower, daemon_revision=revision)
         self.start_daemon()
 
     async def lose_lease(self) -> None:

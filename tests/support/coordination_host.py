@@ -28,6 +28,8 @@ from quaestor_actors.core.store import LeaseNotFoundError, StoreError, WatchBatc
 from quaestor_actors.core.store_requests import (
     ChangeFailed,
     ChangeStore,
+    Checked,
+    CheckKeys,
     ClockAdvanced,
     FollowingFailed,
     GrantLease,
@@ -36,6 +38,7 @@ from quaestor_actors.core.store_requests import (
     LeaseGone,
     LeaseHeld,
     ListAll,
+    Listed,
     Revoke,
     Watched,
     WatchKeys,
@@ -241,16 +244,17 @@ class Machine:
                 self._keep_alive(lease, self.etcd.keep_alive(lease), None)
             case Revoke(lease=lease):
                 self._ask(partial(world.revoke, self, lease), None, WRITE_S)
-            case ListAll(number=number):
-                self.tail = None
+            case ListAll(number=number) | CheckKeys(number=number):
+                self.tail = None if isinstance(effect, ListAll) else self.tail
+                answer = Listed if isinstance(effect, ListAll) else Checked
                 failed = FollowingFailed(number=number, reason="no answer")
-                self._ask(partial(world.listed, number), failed, RPC_S)
+                self._ask(partial(world.listed, answer, number), failed, RPC_S)
             case WatchKeys(number=number):
                 self.tail = None
                 failed = FollowingFailed(number=number, reason="no answer")
                 self._ask(partial(world.watched, effect), failed, RPC_S, tail=Tail(number, effect.from_revision))
             case ChangeStore():
-                transact = partial(world.transact, self, effect, self.state.revision, world.rules[self.name])
+                transact = partial(world.transact, self, effect, self.state.follower.revision, world.rules[self.name])
                 self._ask(transact, ChangeFailed(number=effect.number, reason="no answer"), WRITE_S)
             case Grant():
                 self._tell(partial(self._apply_grant, effect), dies_with=TREE)
@@ -319,7 +323,7 @@ class Machine:
                 if era != self.world.era or store.is_away or self.is_cut or tail.position < store.oldest:
                     assert failed is not None
                     event = failed
-                elif tail.number == self.state.follow_number:
+                elif tail.number == self.state.follower.number:
                     self.tail = tail
             self.on(event)
             self.world.spread()

@@ -26,6 +26,7 @@ from quaestor_actors.core.store import NO_LEASE, Condition, Deleted, HasLease, K
 from quaestor_actors.core.store_requests import (
     ChangeFailed,
     ChangeStore,
+    Checked,
     FollowingFailed,
     LeaseHeld,
     Listed,
@@ -207,7 +208,8 @@ class World:
         self.run(2.5)
         self.check_served()
         assert self.moves == moves
-        assert all(each.effects.total() - before <= 3 for each, before in effects.items())
+        # Renewals of the lease, and now and then a check.
+        assert all(each.effects.total() - before <= 4 for each, before in effects.items())
 
     # The store
 
@@ -237,9 +239,9 @@ class World:
         assert not executing & self.store.under(lease), "a claim is released of what executes"
         self.store.revoke(lease)
 
-    def listed(self, number: int) -> Event:
+    def listed(self, answer: type[Listed | Checked], number: int) -> Event:
         entries = tuple(self.store.entries[key] for key in sorted(self.store.entries) if _is_ours(key))
-        return Listed(number=number, listing=Listing(revision=self.store.revision, entries=entries))
+        return answer(number=number, listing=Listing(revision=self.store.revision, entries=entries))
 
     def watched(self, watch: WatchKeys) -> Event:
         if watch.from_revision < self.store.oldest:

@@ -11,9 +11,11 @@ from quaestor_actors.core.peers import keys, session
 from quaestor_actors.core.peers.peer import Peer
 from quaestor_actors.core.peers.session_state import Event, Joining, ProcessEnded, Request, SessionRules
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.store import Deleted, KeyValue, Listing, WatchBatch
+from quaestor_actors.core.store import Deleted, KeyValue, WatchBatch
 from quaestor_actors.core.store_requests import (
     ChangeStore,
+    Checked,
+    CheckKeys,
     ClockAdvanced,
     GrantLease,
     KeepAlive,
@@ -68,8 +70,9 @@ class ManyPeers:
             case KeepAlive(lease=lease):
                 return [LeaseHeld(lease=lease, ttl_s=self.rules.ttl_s)]
             case ListAll(number=number):
-                entries = tuple(each for each in self.store.entries.values() if each.key.startswith(keys.PREFIX))
-                return [Listed(number=number, listing=Listing(revision=self.store.revision, entries=entries))]
+                return [Listed(number=number, listing=self.store.listing(keys.PREFIX))]
+            case CheckKeys(number=number):
+                return [Checked(number=number, listing=self.store.listing(keys.PREFIX))]
             case WatchKeys(number=number):
                 self.watch = number
                 return [Watched(number=number, batch=WatchBatch(revision=self.store.revision))]

@@ -35,10 +35,12 @@ from quaestor_actors.core.peers.session_state import (
     WatchProcess,
 )
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.store import Listing, WatchBatch
+from quaestor_actors.core.store import WatchBatch
 from quaestor_actors.core.store_requests import (
     ChangeFailed,
     ChangeStore,
+    Checked,
+    CheckKeys,
     ClockAdvanced,
     FollowingFailed,
     GrantLease,
@@ -336,7 +338,7 @@ class Host:
         assert self.work[second] <= WORK_PER_S, "too busy"
         for effect in effects:
             self._perform(effect)
-        wake_at = session.next_deadline(self.state)
+        wake_at = session.next_deadline(self.state, self.rules)
         assert wake_at > now, "a timer is due again and again"
         self.wake_number += 1
         self.daemon.after((wake_at - now) / self.rate + 1e-6, partial(self._wake, self.wake_number))
@@ -352,9 +354,10 @@ class Host:
                 self._ask(lambda: LeaseHeld(lease=store.grant(ttl_s), ttl_s=ttl_s), LeaseFailed(reason="no answer"))
             case KeepAlive(lease=lease):
                 self._ask(partial(self._keep_alive, lease), LeaseFailed(reason="no answer"))
-            case ListAll(number=number):
-                self.tail = None
-                self._ask(partial(self._list, number), FollowingFailed(number=number, reason="no answer"))
+            case ListAll(number=number) | CheckKeys(number=number):
+                self.tail = None if isinstance(effect, ListAll) else self.tail
+                answer = Listed if isinstance(effect, ListAll) else Checked
+                self._ask(partial(self._list, answer, number), FollowingFailed(number=number, reason="no answer"))
             case WatchKeys(number=number):
                 self.tail = None
                 self._ask(partial(self._watch, effect), FollowingFailed(number=number, reason="no answer"))
@@ -384,7 +387,7 @@ class Host:
                 is_lost = self.is_cut or world.store.is_away or era != world.era
                 if isinstance(event, Watched) and (is_lost or self.state.revision + 1 < world.store.oldest):
                     event = failed
-                elif isinstance(event, Watched) and event.number == self.state.follow_number:
+                elif isinstance(event, Watched) and event.number == self.state.follower.number:
                     self.tail = Tail(event.number, self.state.revision + 1)
                 self.on(event)
                 world.spread()
@@ -409,10 +412,8 @@ class Host:
             is_held = True
         return LeaseHeld(lease=lease, ttl_s=self.rules.ttl_s) if is_held else LeaseGone(lease=lease)
 
-    def _list(self, number: int) -> Event:
-        store = self.world.store
-        entries = tuple(store.entries[key] for key in sorted(store.entries) if key.startswith(keys.PREFIX))
-        return Listed(number=number, listing=Listing(revision=store.revision, entries=entries))
+    def _list(self, answer: type[Listed | Checked], number: int) -> Event:
+        return answer(number=number, listing=self.world.store.listing(keys.PREFIX))
 
     def _watch(self, watch: WatchKeys) -> Event:
         if watch.from_revision < self.world.store.oldest:

@@ -8,10 +8,11 @@ from typing import TypeVar, assert_never
 
 from support.simulated_store import NEVER_S, SimStore
 
+from quaestor_actors.core.follower import FIRST_RETRY_S, REFUSED_RETRY_S
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.registry import registrar
 from quaestor_actors.core.registry.location_key import key_of
-from quaestor_actors.core.registry.registrar import FIRST_RETRY_S, REFUSED_RETRY_S, REWRITE_S, notify_followers
+from quaestor_actors.core.registry.registrar import REWRITE_S, notify_followers
 from quaestor_actors.core.registry.registrar_state import (
     Effect,
     Event,
@@ -21,8 +22,10 @@ from quaestor_actors.core.registry.registrar_state import (
     RegistrarRules,
     Warn,
 )
-from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, Listing, WatchBatch
+from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, WatchBatch
 from quaestor_actors.core.store_requests import (
+    Checked,
+    CheckKeys,
     ClockAdvanced,
     FollowingFailed,
     GrantLease,
@@ -40,8 +43,8 @@ from quaestor_actors.core.store_requests import (
     WriteFailed,
 )
 
-LEASE, FOLLOW, WRITE = "lease", "follow", "write"
-KINDS = {GrantLease: LEASE, KeepAlive: LEASE, ListAll: FOLLOW, WatchKeys: FOLLOW, Write: WRITE}
+LEASE, FOLLOW, CHECK, WRITE = "lease", "follow", "check", "write"
+KINDS = {GrantLease: LEASE, KeepAlive: LEASE, ListAll: FOLLOW, WatchKeys: FOLLOW, CheckKeys: CHECK, Write: WRITE}
 
 E = TypeVar("E", bound=Effect)
 
@@ -59,7 +62,7 @@ def key_at(port: int) -> str:
 class Pending:
     """A request under way: first it takes effect, then it is answered."""
 
-    effect: GrantLease | KeepAlive | ListAll | WatchKeys | Write
+    effect: GrantLease | KeepAlive | ListAll | WatchKeys | CheckKeys | Write
     answer: Event | None = None
     position: int | None = None
     """The revision that an established watch delivers next."""
@@ -129,7 +132,7 @@ class Host:
 
     def _take(self, effect: Effect) -> None:
         match effect:
-            case GrantLease() | KeepAlive() | ListAll() | WatchKeys() | Write():
+            case GrantLease() | KeepAlive() | ListAll() | WatchKeys() | CheckKeys() | Write():
                 self._begin(Pending(effect))
             case Revoke():
                 assert effect.lease in self.leases - {self.state.lease}
@@ -151,8 +154,8 @@ class Host:
         if isinstance(pending.effect, Write):
             self._check_write(pending.effect)
         if before is not None:
-            assert isinstance(before.effect, ListAll | WatchKeys), "two operations at a time"
-            assert isinstance(pending.effect, ListAll | WatchKeys)
+            assert isinstance(before.effect, ListAll | WatchKeys | CheckKeys), "two operations at a time"
+            assert isinstance(pending.effect, ListAll | WatchKeys | CheckKeys)
             assert pending.effect.number > before.effect.number
             self.stale.append(before)
         self.pending[kind] = pending
@@ -231,8 +234,8 @@ class Host:
             case LeaseFailed() | WriteFailed():
                 self.excuses[""] += kind == WRITE
                 self.not_before[kind] = now + (REFUSED_RETRY_S if event.refused else FIRST_RETRY_S)
-            case FollowingFailed() if event.number == self.state.follow_number:
-                self.not_before[kind] = now + (REFUSED_RETRY_S if event.refused else FIRST_RETRY_S)
+            case FollowingFailed() if event.number == self.state.follower.number:
+                self.not_before[FOLLOW] = now + (REFUSED_RETRY_S if event.refused else FIRST_RETRY_S)
             case _:
                 pass
 
@@ -303,7 +306,7 @@ def _failure(pending: Pending, *, refused: bool) -> Event:
     match pending.effect:
         case GrantLease() | KeepAlive():
             return LeaseFailed(reason="no answer", refused=refused)
-        case ListAll(number=number) | WatchKeys(number=number):
+        case ListAll(number=number) | WatchKeys(number=number) | CheckKeys(number=number):
             return FollowingFailed(number=number, reason="no answer", refused=refused)
         case Write(puts=puts, removals=removals):
             keys = tuple(key for key, _ in puts + removals)
@@ -320,8 +323,9 @@ def performed(pending: Pending, store: SimStore, *, parts: int = 2) -> Event:
         case KeepAlive(lease=lease):
             return LeaseHeld(lease=lease, ttl_s=NEVER_S) if store.keep_alive(lease) else LeaseGone(lease=lease)
         case ListAll(number=number):
-            entries = tuple(store.entries[key] for key in sorted(store.entries))
-            return Listed(number=number, listing=Listing(revision=store.revision, entries=entries))
+            return Listed(number=number, listing=store.listing())
+        case CheckKeys(number=number):
+            return Checked(number=number, listing=store.listing())
         case WatchKeys(number=number, from_revision=revision):
             if revision < store.oldest:
                 return FollowingFailed(number=number, reason="compacted", compacted=True)

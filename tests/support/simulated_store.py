@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import count
 
-from quaestor_actors.core.store import NO_LEASE, Deleted, KeyValue, WatchBatch
+from quaestor_actors.core.store import NO_LEASE, Deleted, KeyValue, Listing, WatchBatch
 
 NEVER_S = float("inf")
 
@@ -66,6 +66,10 @@ class SimStore:
 
     def expire(self) -> None:
         self.revoke(*[lease for lease, (_, ends_at) in self.leases.items() if ends_at <= self.now])
+
+    def listing(self, prefix: str = "") -> Listing:
+        entries = tuple(self.entries[key] for key in sorted(self.entries) if key.startswith(prefix))
+        return Listing(revision=self.revision, entries=entries)
 
     def under(self, lease: int) -> set[str]:
         return {key for key, entry in self.entries.items() if entry.lease == lease}

@@ -12,6 +12,7 @@ from contextlib import aclosing, suppress
 from typing import Any, Protocol, assert_never
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
+from quaestor_actors.core import follower
 from quaestor_actors.core.registry import owner_record
 from quaestor_actors.core.registry.owner_record import Owner
 from quaestor_actors.core.store import (
@@ -27,6 +28,9 @@ from quaestor_actors.core.store import (
 from quaestor_actors.core.store_requests import (
     ChangeFailed,
     ChangeStore,
+    Checked,
+    CheckKeys,
+    ClockAdvanced,
     FollowingFailed,
     GrantLease,
     KeepAlive,
@@ -103,7 +107,8 @@ class RequestPerformer:
         self._prefix = prefix
         self._owner = None if owner is None else owner_record.encode(owner)
         self._send = on_event
-        self._following: asyncio.Task[None] | None = None
+        self._following: list[asyncio.Task[None]] = []
+        """The list, or the watch and its last check."""
         self._log = logging.getLogger("store")
 
     @property
@@ -115,11 +120,11 @@ class RequestPerformer:
         """Begin to perform a request; a new list or watch ends the one before it."""
         match request:
             case ListAll() | WatchKeys():
-                if self._following is not None:
-                    self._following.cancel()
-                self._following = loop.spawn(
-                    self._list(request) if isinstance(request, ListAll) else self._watch(request)
-                )
+                self._stop_following()
+                following = self._list(request) if isinstance(request, ListAll) else self._watch(request)
+                self._following = [loop.spawn(following)]
+            case CheckKeys():
+                self._following[1:] = [loop.spawn(self._check(request))]
             case GrantLease():
                 loop.spawn(self._grant(request))
             case KeepAlive():
@@ -135,10 +140,13 @@ class RequestPerformer:
 
     async def close(self) -> None:
         """End the list or watch, and close all stores."""
-        if self._following is not None:
-            self._following.cancel()
+        self._stop_following()
         for store in self._stores:
             await store.close()
+
+    def _stop_following(self) -> None:
+        for task in self._following:
+            task.cancel()
 
     async def _grant(self, request: GrantLease) -> None:
         store = self.store
@@ -184,23 +192,30 @@ class RequestPerformer:
             listing = await store.range(self._prefix)
         except StoreError as error:
             self._try_next_store(store)
-            refused = isinstance(error, StoreDeniedError)
-            self._send(FollowingFailed(number=request.number, reason=str(error), refused=refused))
+            self._send(describe_failure(request.number, error))
         else:
             self._note_answer(store)
             self._send(Listed(number=request.number, listing=listing))
 
     async def _watch(self, request: WatchKeys) -> None:
-        reason, compacted, refused = "the watch has ended", False, False
         try:
             async with aclosing(self.store.watch(self._prefix, from_revision=request.from_revision)) as batches:
                 async for batch in batches:
                     self._send(Watched(number=request.number, batch=batch))
-        except CompactedError as error:
-            reason, compacted = str(error), True
         except StoreError as error:
-            reason, refused = str(error), isinstance(error, StoreDeniedError)
-        self._send(FollowingFailed(number=request.number, reason=reason, compacted=compacted, refused=refused))
+            self._send(describe_failure(request.number, error))
+        else:
+            self._send(FollowingFailed(number=request.number, reason="the watch has ended"))
+
+    async def _check(self, request: CheckKeys) -> None:
+        try:
+            # No key begins like this, so the answer has only the revision.
+            is_unchanged = (await self.store.range(self._prefix + "\0")).revision == request.unless_revision
+            listing = None if is_unchanged else await self.store.range(self._prefix)
+        except StoreError as error:
+            self._send(describe_failure(request.number, error))
+        else:
+            self._send(Checked(number=request.number, listing=listing))
 
     async def _write(self, request: Write) -> None:
         put = tuple(key for key, _ in request.puts)
@@ -246,3 +261,18 @@ class RequestPerformer:
         """Use the next store from now on, unless one has answered before."""
         if not self._has_answered and store is self.store:
             self._stores.append(self._stores.pop(0))
+
+
+def describe_failure(number: int, error: StoreError) -> FollowingFailed:
+    """Return the event for the error of a list, a watch or a check."""
+    compacted, refused = isinstance(error, CompactedError), isinstance(error, StoreDeniedError)
+    return FollowingFailed(number=number, reason=str(error), compacted=compacted, refused=refused)
+
+
+async def receive_event(events: asyncio.Queue[follower.Event], state: follower.Follower) -> follower.Event:
+    """Return the next event for a follower that holds no lease, and counts by the loop's clock."""
+    try:
+        async with asyncio.timeout_at(min(follower.deadlines(state), default=None)):
+            return await events.get()
+    except TimeoutError:
+        return ClockAdvanced()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import TypeVar
@@ -14,7 +14,6 @@ from quaestor_actors.cli.drawing.registry import (
     UNKNOWN,
     Contents,
     LeaseLeft,
-    RegistryEntry,
     in_order,
     location_text,
     of_stored,
@@ -44,17 +43,6 @@ T = TypeVar("T")
 
 ROUNDS = 2
 """How often a command tries each endpoint: one may be busy, or etcd may elect a leader at the moment."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Snapshot:
-    """The registry at one revision of the store."""
-
-    revision: int
-    entries: Mapping[str, RegistryEntry]
-    """By key, without their leases."""
-    owners: Mapping[int, Owner]
-    """The owner of each lease."""
 
 
 @asynccontextmanager
@@ -125,15 +113,6 @@ async def read_contents(store: Store) -> Contents:
         strangers=_strangers(listing),
         has_leases=True,
     )
-
-
-async def read_snapshot(store: Store) -> Snapshot:
-    """Return everything that is registered at one revision, with owners."""
-    listing = await store.range(location_key.PREFIX)
-    owners = await read_owners(store)
-    found = ((stored.key, of_stored(stored, owners)) for stored in listing.entries)
-    entries = {key: entry for key, entry in found if entry is not None}
-    return Snapshot(revision=listing.revision, entries=entries, owners=owners)
 
 
 async def read_owners(store: Store) -> dict[int, Owner]:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import aclosing
-from typing import NoReturn
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NoReturn
 
-from quaestor_actors.cli.asking.registry_store import Snapshot, read_owners, read_snapshot
+from quaestor_actors.adapters.etcd.store_thread import RequestPerformer, receive_event
+from quaestor_actors.cli.asking.registry_store import read_owners
 from quaestor_actors.cli.drawing.registry import (
     ChangeKind,
     Contents,
@@ -19,20 +20,22 @@ from quaestor_actors.cli.drawing.registry import (
     of_stored,
 )
 from quaestor_actors.cli.drawing.watching import Outage, Say
+from quaestor_actors.core import follower
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.registry.owner_record import Owner
 from quaestor_actors.core.store import (
     NO_LEASE,
-    CompactedError,
     Deleted,
     KeyValue,
+    Listing,
     Store,
+    StoreDeniedError,
     StoreUnavailableError,
     WatchBatch,
 )
+from quaestor_actors.core.store_requests import ClockAdvanced, FollowingFailed
 from quaestor_actors.errors import NotRunningError, OperationError
 
-RETRY_S = 0.5
 POLL_S = 0.5
 
 Show = Callable[[Sequence[EntryChange]], None]
@@ -55,58 +58,70 @@ class StoreWatch:
         self._outage = Outage(lambda: f"etcd at {store.address}", say)
         self._known: dict[str, RegistryEntry] = {}
         self._owners: Mapping[int, Owner] = {}
+        self._events: asyncio.Queue[follower.Event] = asyncio.Queue()
+        self._crash: BaseException | None = None
 
-    async def run(self, first: Snapshot) -> NoReturn:
-        """Show the entries, and then each change.
+    async def run(self, owners: Mapping[int, Owner]) -> NoReturn:
+        """Show the entries, and then each change; `owners` are those known so far.
 
         Raises:
             StoreDeniedError: the store refuses the login.
         """
-        snapshot = first
+        events, self._owners = self._events, owners
+        performer = RequestPerformer([self._store], prefix=location_key.PREFIX, owner=None, on_event=events.put_nowait)
+        state, now = follower.Follower(), asyncio.get_running_loop().time
+        listing = Listing(revision=0, entries=())
         while True:
-            try:
-                await self._follow(snapshot)
-            except CompactedError:
-                # The store has forgotten this revision: the list is too old.
-                pass
-            except StoreUnavailableError as error:
-                self._outage.begins(str(error))
-            snapshot = await self._list_again()
+            state, requests = follower.next_requests(state, now())
+            for request in requests:
+                performer.begin(self, request)
+            event = await receive_event(events, state)
+            if self._crash is not None:
+                raise self._crash
+            before, (state, update) = state, follower.handle(state, event, now())
+            match update:
+                case FollowingFailed(refused=True):
+                    raise StoreDeniedError(update.reason)
+                case FollowingFailed():
+                    self._outage.begins(update.reason)
+                case Listing():
+                    listing = update
+                    if listing.revision < before.revision:
+                        self._say(f"etcd at {self._store.address} has lost data; listing what it has")
+                case WatchBatch() if not before.is_watching:
+                    await self._replace(listing)
+                case WatchBatch():
+                    await self._take(update)
+            state = follower.without_trouble(state)
 
-    async def _list_again(self) -> Snapshot:
-        while True:
-            await asyncio.sleep(RETRY_S)
-            try:
-                return await read_snapshot(self._store)
-            except StoreUnavailableError as error:
-                self._outage.begins(str(error))
+    def spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run a request to the store; `run` raises an unexpected error of it."""
+        task = asyncio.create_task(coroutine)
+        task.add_done_callback(self._note_crash)
+        return task
 
-    async def _follow(self, snapshot: Snapshot) -> None:
-        """Follow the store from a revision on; return when it has lost that revision."""
-        watch = self._store.watch(location_key.PREFIX, from_revision=snapshot.revision + 1)
-        is_established = False
-        async with aclosing(watch) as batches:
-            async for batch in batches:
-                if batch.revision < snapshot.revision:
-                    self._say(f"etcd at {self._store.address} has lost data; listing what it has")
-                    return
-                if not is_established:
-                    is_established = True
-                    self._outage.is_over()
-                    self._replace(snapshot)
-                await self._take(batch)
+    def _note_crash(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._crash = error
+            self._events.put_nowait(ClockAdvanced())
 
-    def _replace(self, snapshot: Snapshot) -> None:
-        changes = differences(self._known, snapshot.entries)
-        self._known, self._owners = dict(snapshot.entries), snapshot.owners
-        self._show(changes)
+    async def _replace(self, listing: Listing) -> None:
+        self._outage.is_over()
+        await self._read_owners(listing.entries)
+        found = {each.key: entry for each in listing.entries if (entry := of_stored(each, self._owners)) is not None}
+        self._show(differences(self._known, found))
+        self._known = found
 
     async def _take(self, batch: WatchBatch) -> None:
-        leases = {event.lease for event in batch.events if isinstance(event, KeyValue)}
-        if leases - self._owners.keys() - {NO_LEASE}:
-            self._owners = await read_owners(self._store)
+        await self._read_owners(batch.events)
         changes = [self._change(event) for event in batch.events]
         self._show([change for change in changes if change is not None])
+
+    async def _read_owners(self, entries: Sequence[KeyValue | Deleted]) -> None:
+        if {each.lease for each in entries if isinstance(each, KeyValue)} - self._owners.keys() - {NO_LEASE}:
+            # The watch ends with the same error, and the next list brings the owners.
+            with suppress(StoreUnavailableError):
+                self._owners = await read_owners(self._store)
 
     def _change(self, event: KeyValue | Deleted) -> EntryChange | None:
         before = self._known.pop(event.key, None)

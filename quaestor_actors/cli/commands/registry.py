@@ -19,7 +19,7 @@ from quaestor_actors.cli.asking.registry_store import (
     find,
     first_answer,
     read_contents,
-    read_snapshot,
+    read_owners,
     remove,
     target_of_key,
     target_of_location,
@@ -190,8 +190,8 @@ def watch(config_directory: Path | None, name: str | None, form: Form) -> None:
 
 
 async def _watch_stores(specs: tuple[StoreSpec, ...], show: Callable[[Sequence[EntryChange]], None]) -> NoReturn:
-    async with first_answer(specs, read_snapshot) as (store, snapshot):
-        await StoreWatch(store, show=show, say=_say).run(snapshot)
+    async with first_answer(specs, read_owners) as (store, owners):
+        await StoreWatch(store, show=show, say=_say).run(owners)
     raise AssertionError("only an error ends a watch")
 
 

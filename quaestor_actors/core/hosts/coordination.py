@@ -24,6 +24,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import assert_never
 
+from quaestor_actors.core import follower
+from quaestor_actors.core.follower import FIRST_RETRY_S, LAST_RETRY_S, REFUSED_RETRY_S, Follower, Lease, LeaseLoss
 from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.hosts.grants import Grant, JobRecord, Leaving, RunningChanged, StepAnswer, StepNeeds, Term
 from quaestor_actors.core.hosts.roles import RoleKeys
@@ -35,32 +37,12 @@ from quaestor_actors.core.store import (
     Delete,
     Deleted,
     KeyValue,
+    Listing,
     Operation,
     Put,
+    WatchBatch,
 )
-from quaestor_actors.core.store_requests import (
-    ChangeFailed,
-    ChangeStore,
-    ClockAdvanced,
-    Following,
-    FollowingFailed,
-    GrantLease,
-    KeepAlive,
-    LeaseFailed,
-    LeaseGone,
-    LeaseHeld,
-    ListAll,
-    Listed,
-    Revoke,
-    StoreChanged,
-    Watched,
-    WatchKeys,
-)
-
-RETRY_S = 0.05
-"""The first pause after a failure. It is short, because the next request goes to another endpoint of the store."""
-
-LAST_RETRY_S = 0.5
+from quaestor_actors.core.store_requests import ChangeFailed, ChangeStore, Revoke, StoreChanged
 
 _RECORDS_AT_ONCE = MAX_OPERATIONS // 3
 """Each has three conditions."""
@@ -83,33 +65,17 @@ class CoordinationRules:
 
     @property
     def margin_s(self) -> float:
-        """How long before the end of its lease a host kills its floating members.
-
-        A tenth of the lease, at least half a second. It covers a clock that is wrong by a hundredth, and the time
-        that the kills take.
-        """
-        return max(0.5, self.ttl_s / 10)
+        """How long before the end of its lease a host kills its floating members."""
+        return follower.margin_s(self.ttl_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Coordination:
     """The whole state. Treat mappings as read-only; times are seconds of a clock that runs while the machine sleeps."""
 
-    term: Term | None = None
-    lease_asked_at: float | None = None
-    """When the present request about the lease was sent; None: there is none."""
-    lease_at: float = 0.0
-    """When the next request about the lease is due."""
-
+    follower: Follower = field(default_factory=Follower)
     entries: Mapping[str, KeyValue] = field(default_factory=dict)
     """All keys of the cluster."""
-    revision: int = 0
-    following: Following = Following.NOTHING
-    follow_number: int = 0
-    """The number of the present list or watch; answers to older ones are dropped."""
-    follow_at: float = 0.0
-    is_current: bool = False
-    """Whether `entries` has the store's content, except for changes that the watch has yet to deliver."""
 
     changing: int | None = None
     """The number of the present change; None: there is none."""
@@ -134,25 +100,27 @@ class Coordination:
     """The records that the store should have of this host's floating jobs."""
     steps: StepNeeds = field(default_factory=StepNeeds)
     seen: Seen = field(default_factory=dict)
-    trouble: str | None = None
-    """Why the store cannot be used at present."""
     is_leaving: bool = False
     """Whether the host is about to stop: it claims nothing more and does not coordinate."""
 
+    @property
+    def term(self) -> Term | None:
+        """The host's lease."""
+        lease = self.follower.lease
+        return None if lease is None else Term(lease=lease.number, ends_at=lease.ends_at)
 
-Event = (
-    ClockAdvanced
-    | LeaseHeld
-    | LeaseGone
-    | LeaseFailed
-    | Listed
-    | Watched
-    | FollowingFailed
-    | StoreChanged
-    | ChangeFailed
-    | RunningChanged
-    | Leaving
-)
+    @property
+    def is_current(self) -> bool:
+        """Whether `entries` has the store's content, except for changes that the watch has yet to deliver."""
+        return self.follower.is_current
+
+    @property
+    def trouble(self) -> str | None:
+        """Why the store cannot be used at present."""
+        return None if self.follower.trouble is None else self.follower.trouble.reason
+
+
+Event = follower.Event | StoreChanged | ChangeFailed | RunningChanged | Leaving
 
 
 # Effects
@@ -166,7 +134,7 @@ class KillSlots:
     reason: str
 
 
-Effect = GrantLease | KeepAlive | Revoke | ListAll | WatchKeys | ChangeStore | Grant | KillSlots
+Effect = follower.Request | Revoke | ChangeStore | Grant | KillSlots
 
 
 Step = tuple[Coordination, list[Effect]]
@@ -181,12 +149,10 @@ def create(*, now: float, term: Term | None = None, granted: dict[Slot, int] | N
         granted: the members that the predecessor was entitled to run; if the term is over, they are killed.
     """
     return Coordination(
-        term=term,
+        follower=Follower(lease=None if term is None else Lease(number=term.lease, ends_at=term.ends_at)),
         granted=dict(granted or {}),
         # Greater than any number of a predecessor, which has made fewer than a thousand grants a second.
         grant=int(now * 1000),
-        lease_at=now,
-        follow_at=now,
         change_at=now,
     )
 
@@ -197,19 +163,16 @@ def decide(state: Coordination, event: Event, now: float, rules: CoordinationRul
     if state.is_current and (state.steps.requests or state.seen):
         state = replace(state, seen=_view_steps(state, rules).note_requests(state.steps, state.seen))
     state, effects = _entitle(state, now, rules)
-    state, lease_effects = _next_lease_request(state, now, rules)
-    state, follow_effects = _next_following_request(state, now)
+    state, requests = _next_requests(state, now, rules)
     state, changes = _next_change(state, now, rules)
-    return state, [*effects, *lease_effects, *follow_effects, *changes]
+    if state.trouble is not None and state.changing is None and now >= state.change_at:
+        state = replace(state, follower=follower.without_trouble(state.follower))
+    return state, [*effects, *requests, *changes]
 
 
 def next_deadline(state: Coordination, now: float, rules: CoordinationRules) -> float | None:
     """Return when the next ClockAdvanced is due, after a decision at `now`; None: only events change anything."""
-    times = []
-    if state.lease_asked_at is None:
-        times.append(state.lease_at)
-    if state.following is Following.NOTHING:
-        times.append(state.follow_at)
+    times = follower.deadlines(state.follower, _lease_rules(state, rules))
     if state.changing is None:
         times.append(state.change_at)
     if state.term is not None:
@@ -219,7 +182,7 @@ def next_deadline(state: Coordination, now: float, rules: CoordinationRules) -> 
 
 def is_entitled(state: Coordination, now: float, rules: CoordinationRules) -> bool:
     """Return whether this host may still run the members that it has claimed."""
-    return state.term is not None and now < state.term.ends_at - rules.margin_s
+    return state.follower.is_entitled(now, rules)
 
 
 def coordinator_of(state: Coordination, rules: CoordinationRules) -> str | None:
@@ -300,16 +263,6 @@ def _is_wanted(state: Coordination, slot: Slot, token: int, rules: CoordinationR
 
 def _handle(state: Coordination, event: Event, now: float, rules: CoordinationRules) -> Coordination:
     match event:
-        case ClockAdvanced():
-            return state
-        case LeaseHeld():
-            return _lease_held(state, event, now, rules)
-        case LeaseGone():
-            return _lease_gone(state, event, now)
-        case LeaseFailed():
-            return replace(state, lease_asked_at=None, lease_at=now + RETRY_S, trouble=event.reason)
-        case Listed() | Watched() | FollowingFailed():
-            return _handle_following(state, event, now) if event.number == state.follow_number else state
         case StoreChanged() | ChangeFailed():
             return _handle_change(state, event, now) if event.number == state.changing else state
         case RunningChanged():
@@ -319,23 +272,27 @@ def _handle(state: Coordination, event: Event, now: float, rules: CoordinationRu
         case Leaving():
             return replace(state, is_leaving=True)
         case _:
-            assert_never(event)
+            return _follow(state, event, now, rules)
 
 
-def _handle_following(state: Coordination, event: Listed | Watched | FollowingFailed, now: float) -> Coordination:
-    match event:
-        case Listed():
-            entries = {entry.key: entry for entry in event.listing.entries}
-            state = replace(
-                state, entries=entries, revision=event.listing.revision, is_current=True, awaited_revision=0
-            )
-            return replace(state, following=Following.NOTHING, follow_at=now)
-        case Watched():
-            return _watched(state, event, now)
-        case FollowingFailed():
-            return _list_after_pause(state, event.reason, now)
+def _follow(state: Coordination, event: follower.Event, now: float, rules: CoordinationRules) -> Coordination:
+    following, update = follower.handle(state.follower, event, now, rules)
+    state = replace(state, follower=following)
+    match update:
+        case Listing():
+            return replace(state, entries={entry.key: entry for entry in update.entries}, awaited_revision=0)
+        case WatchBatch():
+            entries = dict(state.entries)
+            for change in update.events:
+                if isinstance(change, Deleted):
+                    entries.pop(change.key, None)
+                else:
+                    entries[change.key] = change
+            return replace(state, entries=entries)
+        case LeaseLoss.POSSIBLE:
+            return _without_claims(state, rules)
         case _:
-            assert_never(event)
+            return state
 
 
 def _handle_change(state: Coordination, event: StoreChanged | ChangeFailed, now: float) -> Coordination:
@@ -345,70 +302,24 @@ def _handle_change(state: Coordination, event: StoreChanged | ChangeFailed, now:
             return replace(state, awaited_revision=event.revision)
         case StoreChanged():
             # The store has changed, and the watch has yet to deliver that.
-            return replace(state, change_at=now + RETRY_S)
+            return replace(state, change_at=now + FIRST_RETRY_S)
         case ChangeFailed():
             # The store may have made the change: list everything before the next decision.
-            return _list_after_pause(replace(state, change_at=now + LAST_RETRY_S), event.reason, now)
+            following = follower.with_trouble(state.follower, event.reason, now)
+            following = follower.list_again(following, event.reason, now + FIRST_RETRY_S)
+            delay_s = REFUSED_RETRY_S if event.refused else LAST_RETRY_S
+            return replace(state, follower=following, change_at=now + delay_s)
         case _:
             assert_never(event)
 
 
-def _lease_held(state: Coordination, event: LeaseHeld, now: float, rules: CoordinationRules) -> Coordination:
-    asked_at = now if state.lease_asked_at is None else state.lease_asked_at
-    # The lease may have been granted under another configuration.
-    term = Term(lease=event.lease, ends_at=asked_at + min(event.ttl_s, rules.ttl_s))
-    if state.term is not None and not is_entitled(state, now, rules):
-        state = _without_claims(state, now, rules)
-    # A slow answer does not delay the next request.
-    lease_at = max(now, asked_at + rules.refresh_s)
-    return replace(state, term=term, lease_asked_at=None, lease_at=lease_at, trouble=None)
-
-
-def _without_claims(state: Coordination, now: float, rules: CoordinationRules) -> Coordination:
-    """Return the state without claims of this host, until they have been listed again.
-
-    The lease may have ended, and the claims with it, at the moment when it was kept alive: etcd then confirms it all
-    the same (https://github.com/etcd-io/etcd/issues/14758).
-    """
+def _without_claims(state: Coordination, rules: CoordinationRules) -> Coordination:
+    """Return the state without claims of this host, until they have been listed again."""
     own = {cluster_keys.claim_key(rules.cluster, slot) for slot in _own_claims(state, rules)}
     entries = {key: entry for key, entry in state.entries.items() if key not in own}
     # If members are still granted, this makes the next decision send an empty grant.
     has_granted = state.has_granted and not state.granted
-    return _stop_following(replace(state, entries=entries, granted={}, has_granted=has_granted), now)
-
-
-def _lease_gone(state: Coordination, event: LeaseGone, now: float) -> Coordination:
-    state = replace(state, lease_asked_at=None, lease_at=now)
-    if state.term is None or state.term.lease != event.lease:
-        return state
-    # The cause may have changed other keys without notice.
-    return _stop_following(replace(state, term=None), now)
-
-
-def _watched(state: Coordination, event: Watched, now: float) -> Coordination:
-    if event.batch.revision < state.revision and not event.batch.events:
-        return _list_after_pause(state, "the store has lost data", now)
-    entries = dict(state.entries)
-    for change in event.batch.events:
-        match change:
-            case KeyValue():
-                entries[change.key] = change
-            case Deleted():
-                entries.pop(change.key, None)
-            case _:
-                assert_never(change)
-    revision = max((change.mod_revision for change in event.batch.events), default=state.revision)
-    return replace(state, entries=entries, revision=revision, following=Following.WATCHING)
-
-
-def _list_after_pause(state: Coordination, reason: str, now: float) -> Coordination:
-    return _stop_following(replace(state, trouble=reason), now + RETRY_S)
-
-
-def _stop_following(state: Coordination, follow_at: float) -> Coordination:
-    """Return the state without a list or watch; the next request lists everything again."""
-    number = state.follow_number + 1
-    return replace(state, following=Following.NOTHING, follow_number=number, follow_at=follow_at, is_current=False)
+    return replace(state, entries=entries, granted={}, has_granted=has_granted)
 
 
 # What this host may run
@@ -451,38 +362,26 @@ def _grant(
 # Requests: the lease, the list and the watch
 
 
-def _next_lease_request(state: Coordination, now: float, rules: CoordinationRules) -> Step:
-    if state.lease_asked_at is not None:
-        return state, []
-    if state.is_leaving and state.term is None:
-        return state, []
-    if state.is_leaving and state.term is not None and _has_left(state, rules):
-        return replace(state, term=None), [Revoke(lease=state.term.lease)]
-    if now < state.lease_at:
-        return state, []
-    asked = replace(state, lease_asked_at=now)
-    if state.term is None:
-        return asked, [GrantLease(ttl_s=rules.ttl_s)]
-    return asked, [KeepAlive(lease=state.term.lease)]
+def _next_requests(state: Coordination, now: float, rules: CoordinationRules) -> Step:
+    revocations: list[Effect] = []
+    if state.is_leaving and state.term is not None and state.follower.lease_request is None and _has_left(state, rules):
+        revocations.append(Revoke(lease=state.term.lease))
+        state = replace(state, follower=replace(state.follower, lease=None))
+    # During a change, a list could be from before it or from after it.
+    may_list = state.changing is None
+    following, requests = follower.next_requests(state.follower, now, _lease_rules(state, rules), may_list=may_list)
+    return replace(state, follower=following), [*revocations, *requests]
+
+
+def _lease_rules(state: Coordination, rules: CoordinationRules) -> CoordinationRules | None:
+    """Return the rules for the lease; None: the host leaves, and needs no new one."""
+    return None if state.is_leaving and state.term is None else rules
 
 
 def _has_left(state: Coordination, rules: CoordinationRules) -> bool:
     """Return whether all agents have confirmed that nothing floating runs here, and all claims are released."""
     has_stopped = state.running == frozenset() and state.applied_grant >= state.grant
     return has_stopped and state.is_current and state.changing is None and not _own_claims(state, rules)
-
-
-def _next_following_request(state: Coordination, now: float) -> Step:
-    if state.following is not Following.NOTHING or now < state.follow_at:
-        return state, []
-    number = state.follow_number + 1
-    if state.is_current:
-        following = replace(state, following=Following.WATCHING, follow_number=number)
-        return following, [WatchKeys(number=number, from_revision=state.revision + 1)]
-    if state.changing is not None:
-        # The list could be from before the change or from after it.
-        return state, []
-    return replace(state, following=Following.LISTING, follow_number=number), [ListAll(number=number)]
 
 
 # Requests: one change at a time
@@ -494,9 +393,9 @@ def _next_change(state: Coordination, now: float, rules: CoordinationRules) -> t
     There is one change at a time. It is made only if the facts that it was decided on still hold.
     """
     is_busy = state.changing is not None or now < state.change_at
-    if state.term is None or is_busy or not state.is_current or state.following is not Following.WATCHING:
+    if state.term is None or is_busy or not state.is_current:
         return state, []
-    if now >= state.term.ends_at - rules.margin_s or state.revision < state.awaited_revision:
+    if now >= state.term.ends_at - rules.margin_s or state.follower.revision < state.awaited_revision:
         return state, []
     roles, lease, has_role = view_roles(state, rules), state.term.lease, _has_role(state, rules)
     change = (

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from quaestor_actors.core.follower import Lease
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import Group, Member, reason_value
-from quaestor_actors.core.peers.session_state import Lease, Local, Session, SessionRules
+from quaestor_actors.core.peers.session_state import Local, Session, SessionRules
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.store import NO_LEASE, Condition, Delete, HasRevision, KeyValue, Operation, Put
 

@@ -23,6 +23,8 @@ from dataclasses import replace
 from math import inf
 from typing import assert_never
 
+from quaestor_actors.core import follower
+from quaestor_actors.core.follower import FIRST_RETRY_S, LAST_RETRY_S, REFUSED_RETRY_S, Follower, Lease, LeaseLoss
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import Group, GroupChange, HandOver, applied, hand_over_value
 from quaestor_actors.core.peers.own_keys import candidate_named, candidate_of
@@ -38,7 +40,6 @@ from quaestor_actors.core.peers.session_state import (
     HandOverAsked,
     Heard,
     Joining,
-    Lease,
     LeavingGroup,
     Local,
     PendingHandOver,
@@ -51,37 +52,8 @@ from quaestor_actors.core.peers.session_state import (
     WatchProcess,
 )
 from quaestor_actors.core.revision_offset import read_offset
-from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Put
-from quaestor_actors.core.store_requests import (
-    ChangeFailed,
-    ChangeStore,
-    ClockAdvanced,
-    Following,
-    FollowingFailed,
-    GrantLease,
-    KeepAlive,
-    LeaseFailed,
-    LeaseGone,
-    LeaseHeld,
-    ListAll,
-    Listed,
-    StoreChanged,
-    Watched,
-    WatchKeys,
-)
-
-LIST_S = 60.0
-"""How often all keys are listed again. Some versions of etcd lose events of a watch, such as 3.5.15
-(https://github.com/etcd-io/etcd/issues/18089)."""
-
-RETRY_S = 0.05
-"""The first pause after a failure. It is short, because the next request goes to another endpoint of the store."""
-
-LAST_RETRY_S = 0.5
-"""The longest pause after a failure."""
-
-REFUSED_RETRY_S = 5.0
-"""The pause after the store has refused the user, or the request."""
+from quaestor_actors.core.store import Deleted, HasRevision, KeyValue, Listing, Put, WatchBatch
+from quaestor_actors.core.store_requests import ChangeFailed, ChangeStore, FollowingFailed, LeaseFailed, StoreChanged
 
 CALM_S = 3.0
 """The trouble is over when no change of the store has failed for so long."""
@@ -98,7 +70,7 @@ def create(*, now: float, lease: int = 0) -> Session:
         lease: that of the daemon before; 0: there is none.
     """
     found = Lease(number=lease, ends_at=now) if lease else None
-    return Session(lease=found, lease_at=now, follow_at=now, is_heir=found is not None)
+    return Session(follower=Follower(lease=found), is_heir=found is not None)
 
 
 def decide(state: Session, event: Event, now: float, rules: SessionRules) -> Step:
@@ -129,11 +101,9 @@ def decide(state: Session, event: Event, now: float, rules: SessionRules) -> Ste
     return state, [*effects, *answers, *requests]
 
 
-def next_deadline(state: Session) -> float:
+def next_deadline(state: Session, rules: SessionRules) -> float:
     """Return when ClockAdvanced is due, at the latest."""
-    lease_at = state.lease_at if state.lease_asked_at is None else inf
-    follow_at = {Following.NOTHING: state.follow_at, Following.WATCHING: state.list_at}.get(state.following, inf)
-    return min(state.look_at, lease_at, follow_at)
+    return min((state.look_at, *follower.deadlines(state.follower, rules)))
 
 
 # Handling of events: each returns the state, the effects, and the members that need a look
@@ -143,19 +113,13 @@ Handled = tuple[Session, list[Effect], Iterable[int]]
 
 def _handle(state: Session, event: Event, now: float, rules: SessionRules) -> Handled:
     match event:
-        case ClockAdvanced():
-            return state, [], ()
-        case LeaseHeld() | LeaseGone() | LeaseFailed():
-            return _handle_lease(state, event, now, rules)
-        case Listed() | Watched() | FollowingFailed():
-            return _handle_following(state, event, now, rules)
         case StoreChanged() | ChangeFailed():
             return _handle_change(state, event, now)
         case Joining():
             return _joining(state, event, now, rules)
         case HandOverAsked():
             return _ask_hand_over(state, event, now)
-        case _:
+        case Heard() | Altered() | StoppedLeading() | LeavingGroup() | Disconnected() | ProcessEnded():
             local = state.locals.get(event.number)
             if local is None:
                 return state, [], ()
@@ -163,6 +127,8 @@ def _handle(state: Session, event: Event, now: float, rules: SessionRules) -> Ha
             state = replace(state, locals=state.locals.changed(event.number, local))
             # Another connection of the same process may wait for the end of this one.
             return state, [], state.numbers[local.name]
+        case _:
+            return _follow(state, event, now, rules)
 
 
 LocalEvent = Heard | Altered | StoppedLeading | LeavingGroup | Disconnected | ProcessEnded
@@ -191,90 +157,47 @@ def _after(state: Session, event: LocalEvent, local: Local, now: float) -> Local
             assert_never(event)
 
 
-def _handle_lease(
-    state: Session, event: LeaseHeld | LeaseGone | LeaseFailed, now: float, rules: SessionRules
-) -> Handled:
-    asked_at = now if state.lease_asked_at is None else state.lease_asked_at
-    state = replace(state, lease_asked_at=None)
-    match event:
-        case LeaseHeld():
-            was_entitled = state.is_entitled(now, rules)
-            lease = Lease(number=event.lease, ends_at=asked_at + min(event.ttl_s, rules.ttl_s))
-            # A slow answer does not delay the next request.
-            state = replace(state, lease=lease, lease_at=max(now, asked_at + rules.refresh_s))
-            if was_entitled:
-                return _without_trouble(state, now), [], ()
-            # etcd also confirms a lease that ends at this moment, and its keys with it
-            # (https://github.com/etcd-io/etcd/issues/14758). So list them before any member leads again.
-            return replace(_stop_following(state, now), is_sure=False), [], ()
-        case LeaseGone() if state.lease is not None and state.lease.number == event.lease:
+def _follow(state: Session, event: follower.Event, now: float, rules: SessionRules) -> Handled:
+    before = state.follower
+    following, update = follower.handle(before, event, now, rules)
+    if now >= state.change_failed_at + CALM_S:
+        following = follower.without_trouble(following)
+    state = replace(state, follower=following)
+    match update:
+        case Listing():
+            return _listed(state, update, before, now, rules)
+        case WatchBatch():
+            return _change_groups(state, update.events, now, rules)
+        case LeaseLoss.POSSIBLE:
+            return replace(state, is_sure=False), [], ()
+        case LeaseLoss.CERTAIN:
             # The next lease is this daemon's own.
-            state = replace(state, is_heir=False, inheriting=None, has_shut_out=False, daemon_revision=0)
-            state = replace(state, lease=None, lease_at=now)
+            state = replace(state, is_sure=False, is_heir=False, inheriting=None, has_shut_out=False, daemon_revision=0)
             return state, [], tuple(state.locals)
-        case LeaseGone():
-            return replace(state, lease_at=now), [], ()
-        case LeaseFailed():
-            state = _with_trouble(state, event.reason, now)
-            pause_s = REFUSED_RETRY_S if event.refused else _pause_s(state, now)
-            # A request without an answer has taken some time itself.
-            state = replace(state, lease_at=max(now + RETRY_S, asked_at + pause_s))
-            return _refuse(state, tuple(state.locals), event.reason) if event.refused else (state, [], ())
+        case LeaseFailed(refused=True) | FollowingFailed(refused=True):
+            return _refuse(state, tuple(state.locals), update.reason)
         case _:
-            assert_never(event)
-
-
-def _handle_following(
-    state: Session, event: Listed | Watched | FollowingFailed, now: float, rules: SessionRules
-) -> Handled:
-    match event:
-        case _ if event.number != state.follow_number:
             return state, [], ()
-        case Listed():
-            return _listed(state, event, now, rules)
-        case Watched() if event.batch.revision < state.revision and not event.batch.events:
-            return _list_after_pause(state, "the store has lost data", now), [], ()
-        case Watched():
-            revision = max((each.mod_revision for each in event.batch.events), default=state.revision)
-            state = _without_trouble(replace(state, revision=revision, following=Following.WATCHING), now)
-            return _change_groups(state, event.batch.events, now, rules)
-        case FollowingFailed(refused=True):
-            state = _stop_following(_with_trouble(state, event.reason, now), now + REFUSED_RETRY_S)
-            return _refuse(state, tuple(state.locals), event.reason)
-        case FollowingFailed():
-            return _list_after_pause(state, event.reason, now), [], ()
-        case _:
-            assert_never(event)
 
 
-def _listed(state: Session, event: Listed, now: float, rules: SessionRules) -> Handled:
-    listing, is_first_look, was_sure = event.listing, state.revision == 0, state.is_current and state.is_sure
-    if listing.revision < state.revision:
+def _listed(state: Session, listing: Listing, before: Follower, now: float, rules: SessionRules) -> Handled:
+    if listing.revision < before.revision:
         # The store has lost data, and no change before that is awaited any more.
         for number, local in state.locals.items():
             state = state.with_local(number, replace(local, awaited=0))
     revisions = {entry.key: entry.mod_revision for entry in listing.entries}
     own_key = "" if state.lease is None else keys.daemon_key(state.lease.number)
-    state = replace(
-        state,
-        revision=listing.revision,
-        is_current=True,
-        is_sure=True,
-        daemon_revision=revisions.get(own_key, 0),
-        following=Following.NOTHING,
-        follow_at=now,
-        list_at=now + LIST_S,
-    )
+    state = replace(state, is_sure=True, daemon_revision=revisions.get(own_key, 0))
     gone = (key for key in _known_keys(state) if key not in revisions)
     deleted = [Deleted(key=key, mod_revision=listing.revision) for key in gone]
     changes: list[KeyValue | Deleted] = [*deleted, *listing.entries]
-    state, effects, touched = _change_groups(state, changes, now, rules, is_first_look=is_first_look)
-    return state, effects, touched if was_sure else tuple(state.locals)
+    state, effects, _ = _change_groups(state, changes, now, rules, is_first_look=before.revision == 0)
+    return state, effects, tuple(state.locals)
 
 
 def _handle_change(state: Session, event: StoreChanged | ChangeFailed, now: float) -> Handled:
     if isinstance(event, ChangeFailed):
-        state = replace(_with_trouble(state, event.reason, now), change_failed_at=now)
+        state = replace(state, follower=follower.with_trouble(state.follower, event.reason, now), change_failed_at=now)
     if event.number == state.inheriting:
         return _inherited(state, event, now)
     number = state.changing.get(event.number)
@@ -287,7 +210,7 @@ def _handle_change(state: Session, event: StoreChanged | ChangeFailed, now: floa
     else:
         # The present content is in the store already, and the watch has yet to deliver it. Or a failed change was made
         # all the same, or will be: then its conditions do not hold for the next one.
-        pause_s = min(max(RETRY_S, 2 * local.pause_s), LAST_RETRY_S)
+        pause_s = min(max(FIRST_RETRY_S, 2 * local.pause_s), LAST_RETRY_S)
         if isinstance(event, ChangeFailed) and event.refused:
             state, refused, _ = _refuse(state.with_local(number, local), (number,), event.reason)
             if refused:
@@ -314,7 +237,9 @@ def _inherited(state: Session, event: StoreChanged | ChangeFailed, now: float) -
     if isinstance(event, StoreChanged) and event.succeeded:
         return replace(state, has_shut_out=True, daemon_revision=event.revision), [], ()
     # The key may have changed all the same.
-    return _stop_following(state, now + RETRY_S), [], ()
+    refused = isinstance(event, ChangeFailed) and event.refused
+    at = now + follower.retry_delay_s(state.follower, now, refused=refused)
+    return replace(state, follower=follower.list_again(state.follower, "the daemon's key is unknown", at)), [], ()
 
 
 def _joining(state: Session, event: Joining, now: float, rules: SessionRules) -> Handled:
@@ -491,28 +416,15 @@ def _known_keys(state: Session) -> Iterable[str]:
         yield from group.candidates
 
 
-# The lease, the list and the watch
+# Requests, and trouble with the store
 
 
 def _next_requests(state: Session, now: float, rules: SessionRules) -> tuple[Session, list[Request]]:
-    requests: list[Request] = []
-    if state.lease_asked_at is None and now >= state.lease_at:
-        lease = state.lease
-        requests.append(GrantLease(ttl_s=rules.ttl_s) if lease is None else KeepAlive(lease=lease.number))
-        state = replace(state, lease_asked_at=now)
-    if state.following is Following.NOTHING and now >= state.follow_at:
-        if not state.is_entitled(now, rules):
-            # The next answer about the lease sets the time.
-            state = replace(state, follow_at=inf)
-        elif state.is_current:
-            state = replace(state, following=Following.BEGINNING, follow_number=state.follow_number + 1)
-            requests.append(WatchKeys(number=state.follow_number, from_revision=state.revision + 1))
-        else:
-            state, request = _list(state)
-            requests.append(request)
-    elif state.following is Following.WATCHING and now >= state.list_at:
-        state, request = _list(state)
-        requests.append(request)
+    # A list counts only while the lease certainly lasts.
+    following, found = follower.next_requests(state.follower, now, rules, may_list=state.is_entitled(now, rules))
+    if following is not state.follower:
+        state = replace(state, follower=following)
+    requests: list[Request] = [*found]
     must_shut_out = state.is_heir and state.inheriting is None and not state.has_shut_out
     if must_shut_out and state.lease is not None and state.is_current and state.is_sure:
         key, number = keys.daemon_key(state.lease.number), state.last_change + 1
@@ -523,40 +435,6 @@ def _next_requests(state: Session, now: float, rules: SessionRules) -> tuple[Ses
     return state, requests
 
 
-def _list(state: Session) -> tuple[Session, ListAll]:
-    number = state.follow_number + 1
-    return replace(state, following=Following.LISTING, follow_number=number), ListAll(number=number)
-
-
-def _list_after_pause(state: Session, reason: str, now: float) -> Session:
-    state = _with_trouble(state, reason, now)
-    return _stop_following(state, now + _pause_s(state, now))
-
-
-def _stop_following(state: Session, follow_at: float) -> Session:
-    """Return the state without a list or watch; the next request lists everything again."""
-    number = state.follow_number + 1
-    return replace(state, following=Following.NOTHING, follow_number=number, follow_at=follow_at, is_current=False)
-
-
-# Trouble with the store
-
-
-def _with_trouble(state: Session, reason: str, now: float) -> Session:
-    return replace(state, trouble=reason, trouble_at=state.trouble_at if state.trouble else now)
-
-
-def _without_trouble(state: Session, now: float) -> Session:
-    """Return the state after the store has answered. The trouble is over if all kinds of requests are answered."""
-    is_over = state.following is Following.WATCHING and now >= state.change_failed_at + CALM_S
-    return replace(state, trouble="") if is_over else state
-
-
 def _is_cut_off(state: Session) -> bool:
     """Return whether the store does not answer at present."""
-    return state.trouble != "" and state.following is not Following.WATCHING
-
-
-def _pause_s(state: Session, now: float) -> float:
-    """Return the pause after a failure. In long outages it grows."""
-    return min(max(RETRY_S, (now - state.trouble_at) / 5), LAST_RETRY_S)
+    return state.trouble != "" and not state.follower.is_watching

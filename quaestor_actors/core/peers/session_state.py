@@ -6,29 +6,14 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from math import inf
 
+from quaestor_actors.core import follower
+from quaestor_actors.core.follower import Follower, Lease
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.peers.group import Group, GroupChange
 from quaestor_actors.core.peers.peer import Peer
-from quaestor_actors.core.peers.table import Table
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.store_requests import (
-    ChangeFailed,
-    ChangeStore,
-    ClockAdvanced,
-    Following,
-    FollowingFailed,
-    GrantLease,
-    KeepAlive,
-    LeaseFailed,
-    LeaseGone,
-    LeaseHeld,
-    ListAll,
-    Listed,
-    StoreChanged,
-    Watched,
-    WatchKeys,
-    refresh_pause_s,
-)
+from quaestor_actors.core.store_requests import ChangeFailed, ChangeStore, StoreChanged, refresh_pause_s
+from quaestor_actors.core.table import Table
 
 Mark = tuple[str, str] | Location
 
@@ -49,20 +34,8 @@ class SessionRules:
 
     @property
     def margin_s(self) -> float:
-        """How long before the end of the lease its members stop leading.
-
-        It covers a clock that is wrong by a hundredth, and the moment between a look at the clock and the deed.
-        """
-        return max(0.5, self.ttl_s / 10)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Lease:
-    """The daemon's lease."""
-
-    number: int
-    ends_at: float
-    """By this machine's clock since boot, counted from before the request to the store."""
+        """How long before the end of the lease its members stop leading."""
+        return follower.margin_s(self.ttl_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -144,24 +117,12 @@ class PendingHandOver:
 class Session:
     """The whole state. Times are seconds of a clock that runs while the machine sleeps."""
 
-    lease: Lease | None = None
-    lease_asked_at: float | None = None
-    """When the present request about the lease was sent; None: there is none."""
-    lease_at: float = 0.0
-    """When the next request about the lease is due."""
-    trouble: str = ""
-    """The reason why the store does not answer; empty: it does."""
-    trouble_at: float = 0.0
-    """When the trouble began."""
+    follower: Follower = field(default_factory=Follower)
     change_failed_at: float = -inf
     """When a change of the store failed last."""
     groups: Table[str, Group] = field(default_factory=Table)
-    revision: int = 0
-    """The revision up to which the groups are known."""
     offset: int = 0
     """That of `keys.OFFSET_KEY`. Tokens here are the store's revisions; members see them with this added."""
-    is_current: bool = False
-    """Whether the groups were listed, and the watch can go on from there."""
     is_sure: bool = False
     """Whether the groups were listed since the lease was last out of time. Its keys may have vanished then."""
     is_heir: bool = False
@@ -169,12 +130,6 @@ class Session:
     Until then, members hear nothing new, and those that lead go on."""
     daemon_revision: int = 0
     """The revision of `keys.daemon_key`, on which each change here depends; 0: no daemon has inherited the lease."""
-    following: Following = Following.NOTHING
-    follow_number: int = 0
-    follow_at: float = 0.0
-    """When the next list or watch begins, if none is under way."""
-    list_at: float = inf
-    """When the keys are listed again, although the watch works."""
     locals: Table[int, Local] = field(default_factory=Table)
     """By the number of its connection; those without one have negative numbers."""
     numbers: Table[Mark, tuple[int, ...]] = field(default_factory=Table)
@@ -191,9 +146,29 @@ class Session:
     look_at: float = inf
     """When the next member needs a look, even if nothing happens."""
 
+    @property
+    def lease(self) -> Lease | None:
+        """The daemon's lease."""
+        return self.follower.lease
+
+    @property
+    def revision(self) -> int:
+        """The revision up to which the groups are known."""
+        return self.follower.revision
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the groups were listed, and the watch can go on from there."""
+        return self.follower.is_current
+
+    @property
+    def trouble(self) -> str:
+        """The reason why the store does not answer; empty: it does."""
+        return "" if self.follower.trouble is None else self.follower.trouble.reason
+
     def is_entitled(self, now: float, rules: SessionRules) -> bool:
         """Return whether the lease certainly lasts, so that members may lead under it."""
-        return self.lease is not None and now < self.lease.ends_at - rules.margin_s
+        return self.follower.is_entitled(now, rules)
 
     def group_of(self, local: Local) -> Group:
         """Return the group of a member here."""
@@ -291,13 +266,7 @@ class HandOverAsked:
 
 
 Event = (
-    ClockAdvanced
-    | LeaseHeld
-    | LeaseGone
-    | LeaseFailed
-    | Listed
-    | Watched
-    | FollowingFailed
+    follower.Event
     | StoreChanged
     | ChangeFailed
     | Joining
@@ -388,5 +357,5 @@ class HandOverAnswered:
     reason: str = ""
 
 
-Request = GrantLease | KeepAlive | ListAll | WatchKeys | ChangeStore
+Request = follower.Request | ChangeStore
 Effect = Request | WatchProcess | Joined | Refused | Leads | StopLeading | Forget | GroupChanged | HandOverAnswered

@@ -1,13 +1,8 @@
 """Keeps the shared store in step with this machine's registrations, and followers in step with the store.
 
-Three activities run side by side, each with at most one request under way:
-
-- The lease is kept alive.
-- The store is followed: it is listed once, then watched from the last revision.
-- Keys that differ from this machine's registrations are written or deleted.
-
-Every decision compares the present state with the wanted one, and never relies on earlier requests. So all three
-recover whatever the store loses: the lease, the data, its quorum or itself.
+`core.follower` holds the lease and follows the store. Keys that differ from this machine's registrations are written or
+deleted, one request at a time. Every decision compares the present state with the wanted one, and never relies on
+earlier requests. So the registrar recovers whatever the store loses: the lease, the data, its quorum or itself.
 
 `decide` takes in one event. The caller performs the effects, and sends ClockAdvanced at `next_deadline`.
 """
@@ -16,8 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from typing import assert_never
 
+from quaestor_actors.core import follower
+from quaestor_actors.core.follower import Follower, Lease, LeaseLoss, Update
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.registry.location_key import key_of, location_of
 from quaestor_actors.core.registry.registrar_state import (
@@ -31,35 +27,10 @@ from quaestor_actors.core.registry.registrar_state import (
     RegistrarRules,
     Stored,
     StoreState,
-    StoreTrouble,
     Warn,
 )
 from quaestor_actors.core.store import MAX_OPERATIONS, NO_LEASE, KeyValue, Listing, WatchBatch
-from quaestor_actors.core.store_requests import (
-    ClockAdvanced,
-    Following,
-    FollowingFailed,
-    GrantLease,
-    KeepAlive,
-    LeaseFailed,
-    LeaseGone,
-    LeaseHeld,
-    ListAll,
-    Listed,
-    Revoke,
-    Watched,
-    WatchKeys,
-    Write,
-    WriteDone,
-    WriteFailed,
-)
-
-FIRST_RETRY_S = 0.05
-LAST_RETRY_S = 0.5
-"""The store is tried again after a fifth of the time for which it has been away, within these limits."""
-
-REFUSED_RETRY_S = 5.0
-"""The pause after a refusal: to check a password takes the store a tenth of a second."""
+from quaestor_actors.core.store_requests import Revoke, Write, WriteDone, WriteFailed
 
 OUTAGE_S = 1.0
 """Anything shorter is no outage: no lease has ended, and people need not know."""
@@ -93,11 +64,9 @@ def create(
     return Registrar(
         fallback=tuple(fallback),
         kept_incarnations=dict(kept_incarnations or {}),
-        lease=lease,
+        follower=Follower(lease=None if lease == NO_LEASE else Lease(number=lease, ends_at=now)),
         former=former,
         own_leases=frozenset({lease, former} - {NO_LEASE}),
-        lease_at=now,
-        follow_at=now,
         created_at=now,
     )
 
@@ -108,11 +77,11 @@ def decide(state: Registrar, event: Event, now: float, rules: RegistrarRules) ->
     state = _without_trouble(state, now, rules)
     state, expired = _without_expired_holds(state, now)
     touched = None if touched is None else touched | expired
-    state, lease_effects = _next_lease_request(state, now, rules)
-    state, follow_effects = _next_following_request(state, now)
+    following, requests = follower.next_requests(state.follower, now, rules)
+    state = replace(state, follower=following)
     state, writes = _next_write(state, now)
     state, revocations = _next_revocation(state)
-    effects += [*lease_effects, *follow_effects, *writes, *revocations]
+    effects += [*requests, *writes, *revocations]
     if _may_notify(state, now, rules):
         state, news = notify_followers(state, touched, rules)
         effects += news
@@ -121,11 +90,7 @@ def decide(state: Registrar, event: Event, now: float, rules: RegistrarRules) ->
 
 def next_deadline(state: Registrar, now: float, rules: RegistrarRules) -> float | None:
     """Return when the next ClockAdvanced is due, after a decision at `now`; None: only events change anything."""
-    times = [held.until for held in state.held.values()]
-    if not state.lease_busy:
-        times.append(state.lease_at)
-    if state.following is Following.NOTHING:
-        times.append(state.follow_at)
+    times = [*follower.deadlines(state.follower, rules), *(held.until for held in state.held.values())]
     if state.view is None and state.is_complete:
         times.append(state.created_at + rules.first_view_wait_s)
     if state.rewrite_at is not None:
@@ -156,21 +121,14 @@ def _handle(
             return *_own_changed(state, event), []
         case OwnComplete():
             return replace(state, is_complete=True), None, []
-        case Listed() | Watched() | FollowingFailed():
-            if event.number != state.follow_number:
-                return state, set(), []
-            return _handle_following(state, event, now, rules)
-        case LeaseHeld() | LeaseGone() | LeaseFailed():
-            return _handle_lease(state, event, now, rules), set(), []
         case WriteDone():
             # A key without lease was in the view as another cluster's; now it is ours.
             return _after_write(state, event, now), {found for key in event.put if (found := location_of(key))}, []
         case WriteFailed():
-            return _write_failed(state, event, now, rules), set(), []
-        case ClockAdvanced():
-            return state, set(), []
+            state = _write_failed(state, event, now)
+            return _update(state, *follower.lose_lease(state.follower, event.gone, now), now, rules)
         case _:
-            assert_never(event)
+            return _update(state, *follower.handle(state.follower, event, now, rules), now, rules)
 
 
 def _own_changed(state: Registrar, event: OwnChanged) -> tuple[Registrar, Touched]:
@@ -185,108 +143,48 @@ def _own_changed(state: Registrar, event: OwnChanged) -> tuple[Registrar, Touche
     return replace(state, own=own, dirty=dirty, held=held), touched
 
 
-def _handle_lease(
-    state: Registrar, event: LeaseHeld | LeaseGone | LeaseFailed, now: float, rules: RegistrarRules
-) -> Registrar:
-    # There is only one request about leases at a time.
-    state = replace(state, lease_busy=False)
-    match event:
-        case LeaseHeld():
-            return _lease_held(state, event, now, rules)
-        case LeaseGone():
-            return _lease_gone(state, event.lease, now, rules)
-        case LeaseFailed():
-            state = _with_trouble(state, event.reason, now)
-            return replace(state, lease_is_sound=False, lease_at=now + _retry_pause(state, now, refused=event.refused))
-        case _:
-            assert_never(event)
-
-
-def _lease_held(state: Registrar, event: LeaseHeld, now: float, rules: RegistrarRules) -> Registrar:
-    is_new = state.lease == NO_LEASE and event.lease not in state.own_leases
-    if not is_new and event.lease != state.lease:
-        # The lease was kept alive, and a write found later that it had ended.
-        return replace(state, lease_at=now)
+def _write_failed(state: Registrar, event: WriteFailed, now: float) -> Registrar:
+    following = follower.with_trouble(state.follower, event.reason, now)
     return replace(
         state,
-        lease=event.lease,
-        own_leases=state.own_leases | {event.lease},
-        lease_is_sound=True,
-        lease_at=now + rules.refresh_s,
-    )
-
-
-def _lease_gone(state: Registrar, lease: int, now: float, rules: RegistrarRules) -> Registrar:
-    if lease != state.lease:
-        return state
-    # The cause may have changed other keys without notice, and may have ended the leases of others.
-    if state.following in {Following.BEGINNING, Following.WATCHING}:
-        state = _stop_following(state, now)
-    return replace(
-        state,
-        lease=NO_LEASE,
-        lease_is_sound=False,
-        lease_at=now if state.lease_is_sound else state.lease_at,
-        must_list=True,
-        hold_until=now + rules.hold_s,
-    )
-
-
-def _write_failed(state: Registrar, event: WriteFailed, now: float, rules: RegistrarRules) -> Registrar:
-    state = _with_trouble(state, event.reason, now)
-    state = replace(
-        state,
+        follower=following,
         is_writing=False,
         write_is_sound=False,
-        write_at=now + _retry_pause(state, now, refused=event.refused),
+        write_at=now + follower.retry_delay_s(following, now, refused=event.refused),
         dirty=state.dirty | frozenset(event.keys),
     )
-    return _lease_gone(state, event.gone, now, rules) if event.gone != NO_LEASE else state
 
 
 # The content of the store
 
 
-def _handle_following(
-    state: Registrar, event: Listed | Watched | FollowingFailed, now: float, rules: RegistrarRules
+def _update(
+    state: Registrar, following: Follower, update: Update, now: float, rules: RegistrarRules
 ) -> tuple[Registrar, Touched, list[Effect]]:
-    warnings: list[Warn]
-    match event:
-        case Listed():
-            state, warnings = _with_listing(state, event.listing, now, rules)
-            return replace(state, following=Following.NOTHING, follow_at=now), None, [*warnings]
-        case Watched() if state.following is Following.BEGINNING and event.batch.revision < state.revision:
-            # The store has lost data.
-            return replace(_stop_following(state, now + FIRST_RETRY_S), must_list=True), set(), []
-        case Watched():
-            if state.following is Following.BEGINNING:
+    before, state = state.follower, replace(state, follower=following)
+    if state.lease != NO_LEASE and state.lease not in state.own_leases:
+        state = replace(state, own_leases=state.own_leases | {state.lease})
+    match update:
+        case Listing():
+            holds = update.revision < before.revision or _must_hold(state, now)
+            state, warnings = _with_listing(state, update, now, rules, holds=holds)
+            return state, None, [*warnings]
+        case WatchBatch():
+            if not before.is_watching:
                 state = _with_longer_holds(state, now, rules)
-            state, touched, warnings = _with_batch(state, event.batch, now, rules)
-            return replace(state, following=Following.WATCHING), touched, [*warnings]
-        case FollowingFailed(compacted=True):
-            return replace(_stop_following(state, now + FIRST_RETRY_S), must_list=True), set(), []
-        case FollowingFailed():
-            state = _stop_following(
-                _with_trouble(state, event.reason, now), now + _retry_pause(state, now, refused=event.refused)
-            )
-            # A store that has lost its data may look unchanged. Only the loss of the lease is a certain sign.
-            return replace(state, must_list=state.must_list or state.lease == NO_LEASE), set(), []
+            state, touched, warnings = _with_batch(state, update, now, rules)
+            return state, touched, [*warnings]
+        case LeaseLoss.CERTAIN:
+            # The cause may have ended the leases of others.
+            return replace(state, hold_until=now + rules.hold_s), set(), []
         case _:
-            assert_never(event)
-
-
-def _stop_following(state: Registrar, follow_at: float) -> Registrar:
-    """Return the state without a list or watch; late answers to it are dropped."""
-    number = state.follow_number + 1
-    return replace(state, following=Following.NOTHING, follow_at=follow_at, follow_number=number)
+            return state, set(), []
 
 
 def _with_listing(
-    state: Registrar, listing: Listing, now: float, rules: RegistrarRules
+    state: Registrar, listing: Listing, now: float, rules: RegistrarRules, *, holds: bool
 ) -> tuple[Registrar, list[Warn]]:
-    """Return the state with exactly the listed locations, and warnings."""
-    lost_data = listing.revision < state.revision
-    holds = lost_data or _must_hold(state, now)
+    """Return the state with exactly the listed locations, and warnings; `holds`: those that are gone are held."""
     stored: dict[str, Stored] = {}
     garbage: list[str] = []
     for entry in listing.entries:
@@ -309,16 +207,7 @@ def _with_listing(
     kept_incarnations = {
         key: _kept_incarnation(each) for key, each in stored.items() if each.incarnation != each.create_revision
     }
-    state = replace(
-        state,
-        kept_incarnations=kept_incarnations,
-        stored=stored,
-        held=held,
-        revision=listing.revision,
-        has_listed=True,
-        must_list=False,
-        dirty=dirty,
-    )
+    state = replace(state, kept_incarnations=kept_incarnations, stored=stored, held=held, has_listed=True, dirty=dirty)
     return state, warnings
 
 
@@ -350,10 +239,7 @@ def _with_batch(
     state, warnings = _warn_of_garbage(state, garbage)
     dirty = state.dirty | {key_of(location) for location in touched}
     state = replace(state, kept_incarnations=_with_kept_incarnations(state, stored, batch))
-    # Not the batch's own revision: a watch that is catching up may not have delivered everything up to it.
-    revision = max((event.mod_revision for event in batch.events), default=0)
-    revision = max(state.revision, revision)
-    return replace(state, stored=stored, held=held, dirty=dirty, revision=revision), touched, warnings
+    return replace(state, stored=stored, held=held, dirty=dirty), touched, warnings
 
 
 def _with_longer_holds(state: Registrar, now: float, rules: RegistrarRules) -> Registrar:
@@ -429,7 +315,7 @@ def _without_expired_holds(state: Registrar, now: float) -> tuple[Registrar, set
 
     While the store does not answer, none expires: their owners cannot register again.
     """
-    if state.following is not Following.WATCHING:
+    if not state.follower.is_watching:
         return state, set()
     expired = {location for location, each in state.held.items() if now >= each.until}
     if not expired:
@@ -501,26 +387,6 @@ def _registration_of(stored: Stored, rules: RegistrarRules) -> Registration:
     return Registration(location=stored.location, incarnation=stored.incarnation, tls=tls, is_static=is_static)
 
 
-# Requests: the lease, the list and the watch
-
-
-def _next_lease_request(state: Registrar, now: float, rules: RegistrarRules) -> tuple[Registrar, list[Effect]]:
-    if state.lease_busy or now < state.lease_at:
-        return state, []
-    effect = GrantLease(ttl_s=rules.ttl_s) if state.lease == NO_LEASE else KeepAlive(lease=state.lease)
-    return replace(state, lease_busy=True), [effect]
-
-
-def _next_following_request(state: Registrar, now: float) -> tuple[Registrar, list[Effect]]:
-    if state.following is not Following.NOTHING or now < state.follow_at:
-        return state, []
-    number = state.follow_number + 1
-    if state.must_list:
-        return replace(state, following=Following.LISTING, follow_number=number), [ListAll(number=number)]
-    watch = WatchKeys(number=number, from_revision=state.revision + 1)
-    return replace(state, following=Following.BEGINNING, follow_number=number), [watch]
-
-
 # Trouble with the store
 
 
@@ -529,26 +395,14 @@ def _is_outage(state: Registrar, now: float) -> bool:
     return state.trouble is not None and now >= state.trouble.since + OUTAGE_S
 
 
-def _with_trouble(state: Registrar, reason: str, now: float) -> Registrar:
-    since = now if state.trouble is None else state.trouble.since
-    return replace(state, trouble=StoreTrouble(since=since, reason=reason))
-
-
 def _without_trouble(state: Registrar, now: float, rules: RegistrarRules) -> Registrar:
-    follows = state.following is Following.WATCHING
     # After a failed write, the store is sound again only when the next one has succeeded.
     writes = state.write_is_sound or not (state.dirty or state.is_writing)
-    if state.trouble is None or not state.lease_is_sound or not follows or not writes:
+    following = follower.without_trouble(state.follower)
+    if state.trouble is None or following.trouble is not None or not writes or state.lease == NO_LEASE:
         return state
     hold_until = now + rules.hold_s if _is_outage(state, now) else state.hold_until
-    return replace(state, trouble=None, hold_until=hold_until, write_is_sound=True)
-
-
-def _retry_pause(state: Registrar, now: float, *, refused: bool) -> float:
-    if refused:
-        return REFUSED_RETRY_S
-    away_s = 0.0 if state.trouble is None else now - state.trouble.since
-    return min(max(FIRST_RETRY_S, away_s / 5), LAST_RETRY_S)
+    return replace(state, follower=following, hold_until=hold_until, write_is_sound=True)
 
 
 # Requests: what to write
@@ -595,7 +449,7 @@ def _next_write(state: Registrar, now: float) -> tuple[Registrar, list[Write]]:
 def _after_write(state: Registrar, done: WriteDone, now: float) -> Registrar:
     """Return the state after a write has succeeded."""
     stored = dict(state.stored)
-    if done.revision > state.revision:
+    if done.revision > state.follower.revision:
         # Otherwise the watch has already delivered these puts, and perhaps later changes.
         stored |= _put_entries(state, done)
     for key in done.removed:
@@ -656,7 +510,7 @@ def _next_revocation(state: Registrar) -> tuple[Registrar, list[Revoke]]:
 
 
 def _may_write(state: Registrar) -> bool:
-    return state.lease != NO_LEASE and state.lease_is_sound and state.has_listed and not state.must_list
+    return state.lease != NO_LEASE and state.follower.lease_is_sound and state.follower.is_current
 
 
 def _is_recent(write: tuple[int, float], now: float) -> bool:

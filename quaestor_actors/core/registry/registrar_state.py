@@ -7,26 +7,11 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from types import MappingProxyType
 
+from quaestor_actors.core import follower
+from quaestor_actors.core.follower import Follower, Trouble
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.store import NO_LEASE
-from quaestor_actors.core.store_requests import (
-    ClockAdvanced,
-    Following,
-    FollowingFailed,
-    GrantLease,
-    KeepAlive,
-    LeaseFailed,
-    LeaseGone,
-    LeaseHeld,
-    ListAll,
-    Listed,
-    Revoke,
-    Watched,
-    WatchKeys,
-    Write,
-    WriteDone,
-    WriteFailed,
-)
+from quaestor_actors.core.store_requests import Revoke, Write, WriteDone, WriteFailed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,16 +63,10 @@ class StoreState(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StoreTrouble:
-    """Why the store cannot be used at present."""
-
-    since: float
-    reason: str
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class Registrar:
     """The whole state. Treat mappings as read-only; times are seconds of the caller's monotonic clock."""
+
+    follower: Follower = field(default_factory=Follower)
 
     own: Mapping[str, Registration] = field(default_factory=dict)
     """The registrations of this machine, by key."""
@@ -98,30 +77,17 @@ class Registrar:
 
     stored: Mapping[str, Stored] = field(default_factory=dict)
     """The locations in the store, by key."""
-    revision: int = 0
-    """The revision of the last change that the registrar has seen."""
     has_listed: bool = False
     """Whether the store has ever answered with a list."""
-    following: Following = Following.NOTHING
-    follow_at: float = 0.0
-    follow_number: int = 0
-    """The number of the present list or watch; answers to older ones are dropped."""
-    must_list: bool = True
-    """Whether everything must be listed before the next watch."""
     kept_incarnations: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     """`create_revision` and incarnation, by key, of locations that kept an older incarnation; for a successor."""
     has_warned: bool = False
     """Whether people know that the store has keys that are no locations."""
 
-    lease: int = NO_LEASE
     own_leases: frozenset[int] = frozenset()
     """All leases that this registrar, and its predecessor here, have had."""
     former: int = NO_LEASE
     """A predecessor's lease, to be revoked when no key is left under it."""
-    lease_is_sound: bool = False
-    """Whether the last answer about the lease was good."""
-    lease_busy: bool = False
-    lease_at: float = 0.0
 
     dirty: frozenset[str] = frozenset()
     """Keys that may have to be written or deleted."""
@@ -137,7 +103,6 @@ class Registrar:
     rewrite_at: float | None = None
     """When a key may be written again that was written, and lost, a moment ago."""
 
-    trouble: StoreTrouble | None = None
     hold_until: float = 0.0
     """Locations of others that vanish before this time are held."""
     held: Mapping[Location, Held] = field(default_factory=dict)
@@ -145,6 +110,16 @@ class Registrar:
     view: Mapping[Location, Registration] | None = None
     """The registrations that followers know; None: they know nothing yet."""
     created_at: float = 0.0
+
+    @property
+    def lease(self) -> int:
+        """The present lease, or `NO_LEASE`."""
+        return NO_LEASE if self.follower.lease is None else self.follower.lease.number
+
+    @property
+    def trouble(self) -> Trouble | None:
+        """Why the store cannot be used at present."""
+        return self.follower.trouble
 
 
 # Events
@@ -164,19 +139,7 @@ class OwnComplete:
     """All owners have announced their registrations."""
 
 
-Event = (
-    OwnChanged
-    | OwnComplete
-    | LeaseHeld
-    | LeaseGone
-    | LeaseFailed
-    | Listed
-    | Watched
-    | FollowingFailed
-    | WriteDone
-    | WriteFailed
-    | ClockAdvanced
-)
+Event = follower.Event | OwnChanged | OwnComplete | WriteDone | WriteFailed
 
 
 # Effects
@@ -199,4 +162,4 @@ class Warn:
     text: str
 
 
-Effect = GrantLease | KeepAlive | Revoke | ListAll | WatchKeys | Write | NotifyFollowers | Warn
+Effect = follower.Request | Revoke | Write | NotifyFollowers | Warn

@@ -48,5 +48,22 @@ class Table(Mapping[K, V]):
         del part[key]
         return Table(self._with(at, part), self._size - 1)
 
+    def updated(self, changes: Mapping[K, V | None]) -> Table[K, V]:
+        """Return a copy in which the keys have these values; None: the key is removed, if it is there."""
+        parts = list(self._parts)
+        for key, value in changes.items():
+            at = hash(key) % _PARTS
+            if parts[at] is self._parts[at]:
+                parts[at] = dict(parts[at])
+            if value is None:
+                parts[at].pop(key, None)
+            else:
+                parts[at][key] = value
+        return Table(tuple(parts), sum(map(len, parts)))
+
+    def has_same_entries(self, other: Table[K, V]) -> bool:
+        """Return whether the tables are equal; much faster than `==`."""
+        return self._size == other._size and self._parts == other._parts
+
     def _with(self, at: int, part: dict[K, V]) -> tuple[dict[K, V], ...]:
         return (*self._parts[:at], part, *self._parts[at + 1 :])
