@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.listings import NOW, SHOWN, TROUBLED, host, member
 
-from quaestor_actors.actors.messages.view import HostView, TreeView
+from quaestor_actors.actors.messages.view import CoordinationView, HostView, TreeView
 from quaestor_actors.cli.goals.goals import WantedState, blocker_line
 from quaestor_actors.cli.goals.waiting import look_at, report
 
@@ -108,3 +108,42 @@ def test__agent_that_runs_without_members_here__is_awaited_only_if_a_change_adds
 
     assert blockers() == []
     assert blockers(affected=1) == [("Store", "a change adds it, and has not started it")]
+
+
+def with_cron(*numbers: int, **fields) -> TreeView:
+    """Return the tree of a host that has these of two floating members."""
+    agents = (*SHOWN.tree.agents[:1], replace(SHOWN.tree.agents[0], agent="Cron", phase="running"))
+    members = (member(1), *(replace(member(1), member=f"Cron/{number}") for number in numbers))
+    return replace(SHOWN.tree, agents=agents, members=members, floating=("Cron/1", "Cron/2"), **fields)
+
+
+def list_blockers(selector: str, *hosts: HostView, outcome: WantedState = WantedState.SERVING) -> list[str]:
+    look = look_at(hosts, selector.split(), outcome, now=NOW)
+    assert look.unknown == ()
+    return [each.name for each in look.blockers]
+
+
+@pytest.mark.parametrize("selector", ["", "all", "Cron", "cron/*", "Cron/2", "Cron@a1", "all@a1"])
+def test__floating_members__are_awaited_until_some_host_has_them(selector: str) -> None:
+    other = host("a2", "joined", tree=with_cron())
+    assert list_blockers(selector, host("a1", "here", tree=with_cron(1, 2)), other) == []
+    if selector != "all@a1":
+        assert list_blockers(selector, host("a1", "here", tree=with_cron()), other)[-1].startswith("Cron/2")
+
+
+def test__host_without_floating_members__has_all_that_it_should_and_they_have_stopped_there() -> None:
+    hosts = host("a1", "here", tree=with_cron(1, 2)), host("a2", "joined", tree=with_cron())
+    assert list_blockers("all@a2", *hosts) == []
+    assert list_blockers("Cron/1@a2", *hosts) == ["Cron/1@a2"]
+    assert list_blockers("Cron/1@a2", *hosts, outcome=WantedState.STOPPED) == []
+
+
+def test__floating_member_that_has_left_a_lost_host__does_not_wait_for_that_host() -> None:
+    hosts = host("a1", "here", tree=with_cron(1, 2)), host("a2", "lost", tree=with_cron(1), is_current=False)
+    assert list_blockers("Cron", *hosts) == []
+    assert list_blockers("all", *hosts) == ["host a2"]
+
+
+def test__floating_member_that_a_newer_configuration_has_removed__is_not_awaited() -> None:
+    view = CoordinationView(host="a1", coordinator="", hosts=(), places=(), since=NOW, trouble="", withheld=("Cron/2",))
+    assert list_blockers("", host("a1", "here", tree=with_cron(1, coordination=view))) == []

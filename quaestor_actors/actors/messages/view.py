@@ -330,6 +330,8 @@ class TreeView(Crossing):
     """Members of the last configuration that are not there yet. Floating ones may run elsewhere, and are left out."""
     to_remove: tuple[str, ...] = ()
     """Members that are still there, although the last configuration does not have them."""
+    floating: tuple[str, ...] = ()
+    """The floating members of the configuration in force, on whichever host; without one-off steps."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -23,6 +23,7 @@ from quaestor_actors.actors.messages.view import (
 from quaestor_actors.actors.root.child_plans import AGENTS, PROBER, ChildPlans, agent_name
 from quaestor_actors.actors.root.events import RootEvents
 from quaestor_actors.adapters.machine.package_version import package_version
+from quaestor_actors.core.hosts.floating import floating_of
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member.state import MemberState
 from quaestor_actors.core.probe import ProbeKind
@@ -242,6 +243,9 @@ class RootView:
             api_url=None if self._plans.spec.api is None else self._plans.spec.api.url,
             to_add=tuple(name for name in expected if name not in self.members),
             to_remove=tuple(name for name in self.members if name not in wanted),
+            floating=tuple(
+                f"{slot.agent}/{slot.number}" for each in floating_of(self._plans.spec) for slot in each.slots
+            ),
         )
 
     def _xds_address(self) -> str | None:
