@@ -210,7 +210,7 @@ def test__last_words__are_printable(path: Path, content: bytes, shown: str) -> N
     ("lines", "shown"),
     [
         (["1234567", "1234567", "tail"], "1234567 | tail"),
-        (["first", "y" * 30], "y" * 19 + "…"),
+        (["first", "y" * 30 + " do this"], "y" * 10 + "…y do this"),
         (["first", "y" * 20], "y" * 20),
         (["x" * 30, "y"], "y"),
     ],
@@ -224,7 +224,7 @@ def test__last_words__of_a_huge_file__have_no_partial_line(path: Path) -> None:
     path.write_text("x" * 100_000 + "\nlast\n")
     assert last_words(path, since=0) == "last"
     path.write_text("x" * 100_000)
-    assert last_words(path, since=0) == "…" + "x" * 198 + "…"
+    assert last_words(path, since=0) == "…" + "x" * 249 + "…" + "x" * 248 + "…"
 
 
 def test__last_words__of_a_missing_file__are_empty(path: Path) -> None:

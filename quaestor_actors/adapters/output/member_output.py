@@ -31,11 +31,12 @@ _TAIL_BYTES = 8192
 """`last_words` reads so much of the end of a file."""
 _STACK_BYTES = 32768
 """`last_error` reads so much of it: an error may stand above a long stack."""
-_LONGEST_ERROR = 2000
+_LONGEST_LINE = 4000
+"""So many characters of a line are read."""
+_SHOWN_CHARS = 500
+"""The status of thousands of members that fail must fit into one message."""
 _LINES_OF_OTHERS = 10
 """So many lines of another process may follow an error in a shared file."""
-_RAW_FACTOR = 8
-"""`last_words` reads so many characters of a line for each one that it may return; colours take up the others."""
 _SEPARATOR = " | "
 _CUT = "…"
 _TERMINAL_SEQUENCE = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)?|[ -/]*[0-~])")
@@ -65,14 +66,15 @@ def last_words(
     since: int,
     until: int | None = None,
     count: int = 3,
-    max_chars: int = 200,
+    max_chars: int = _SHOWN_CHARS,
     separator: str = _SEPARATOR,
     mask: Callable[[str], str] = str,
 ) -> str:
     """Return the last lines that were written to a file since it had a certain size, as one printable line.
 
     Lines are joined without empty lines, control characters and colours. If the last line alone is too long,
-    its beginning is kept, because programs name the error there. Invalid UTF-8 becomes replacement characters.
+    its middle is left out: programs name the error at the beginning, and the remedy at the end. Invalid UTF-8 becomes
+    replacement characters.
 
     Args:
         path: the file.
@@ -88,7 +90,7 @@ def last_words(
     """
     pieces = _end_of(path, since, until, _TAIL_BYTES)
     # Hundreds of members may end together, so this handles only the lines that will be shown.
-    cleaned = (_printable(mask(_cut(piece, max_chars * _RAW_FACTOR))) for piece in reversed(pieces) if piece)
+    cleaned = (_printable(mask(_cut(piece, _LONGEST_LINE))) for piece in reversed(pieces) if piece)
     shown = (mask(line) for line in cleaned if line.strip(_CUT))
     return _joined(list(islice(shown, count)), max_chars, separator)
 
@@ -98,7 +100,7 @@ def last_error(
     *,
     since: int,
     until: int | None = None,
-    max_chars: int = 200,
+    max_chars: int = _SHOWN_CHARS,
     is_shared: bool = False,
     mask: Callable[[str], str] = str,
 ) -> str:
@@ -113,7 +115,7 @@ def last_error(
         mask: as for `last_words`.
     """
     lines = [
-        _TERMINAL_SEQUENCE.sub("", _cut(line, _LONGEST_ERROR)) for line in _end_of(path, since, until, _STACK_BYTES)
+        _TERMINAL_SEQUENCE.sub("", _cut(line, _LONGEST_LINE)) for line in _end_of(path, since, until, _STACK_BYTES)
     ]
     error = error_in(lines)
     for foreign in range(1, min(len(lines), _LINES_OF_OTHERS + 1) if is_shared and not error else 0):
@@ -161,7 +163,10 @@ def _joined(newest_first: list[str], max_chars: int, separator: str = _SEPARATOR
     """Join as many of the last lines as fit. The very last is shortened if it does not fit."""
     if not newest_first:
         return ""
-    joined = _cut(newest_first[0], max_chars)
+    joined = newest_first[0]
+    if len(joined) > max_chars:
+        end = (max_chars - len(_CUT)) // 2
+        joined = _cut(joined, max_chars - end) + joined[len(joined) - end :]
     for line in newest_first[1:]:
         longer = line + separator + joined
         if len(longer) > max_chars:
