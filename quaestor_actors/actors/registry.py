@@ -172,6 +172,7 @@ class _AnyRegistry(TreeActor):
         self._saved_lease: RememberedLease | None = None
         self._registrar = self._restored_registrar(message.directory, fallback=message.static if message.stores else ())
         self._store_name = _store_name(message.stores)
+        self._other_hosts = {host.address: f"host {host.name}" for host in message.other_hosts}
         self._store = self._make_store(message)
         self._store.start()
         self._wait_for_owners(len(message.awaited))
@@ -386,7 +387,9 @@ class _AnyRegistry(TreeActor):
         """Return the owner of a registration, for people."""
         entry = self._registry.entries.get(location)
         if entry is None:
-            return "outside this cluster"
+            # This host knows only its own entries, and where the others are.
+            unknown = "another host or cluster" if self._other_hosts else "outside this cluster"
+            return self._other_hosts.get(location.host_name, unknown)
         if entry.owner == PEERS_OWNER:
             return self._peers.services[location].member
         return f"{entry.owner} of {self.identity.cluster}"

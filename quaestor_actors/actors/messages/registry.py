@@ -12,7 +12,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.messages.supervision import Identity
 from quaestor_actors.actors.messages.view import RegistryView
 from quaestor_actors.core.location import ClientTls, Location, Registration
-from quaestor_actors.core.spec import StoreSpec
+from quaestor_actors.core.spec import HostSpec, StoreSpec
 
 STATIC_OWNER = "static"
 """The owner of configured services that run outside of the cluster."""
@@ -32,6 +32,7 @@ class StartRegistry:
     """TLS settings for services on other machines, by service name."""
     directory: Path
     """The folder in which the lease is written down."""
+    other_hosts: tuple[HostSpec, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -313,6 +313,7 @@ class ChildPlans:
                 stores=self.spec.stores,
                 tls=self.tls_of_services(),
                 directory=self._start.state_directory,
+                other_hosts=tuple(host for host in self.spec.hosts if host.name != self.spec.host),
             )
 
         if self._has_agents and not self.spec.stores:
