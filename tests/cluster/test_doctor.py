@@ -162,6 +162,8 @@ def test__wrong_cookie__in_environment_or_file__is_found(cluster: Cluster) -> No
     assert "users other than its owner can access" in findings(cluster)["cookie"]["what"]
     file.chmod(0o600)
     assert findings(cluster) == {}
+    file.write_bytes(secrets.token_bytes(32))
+    assert cluster.run("down", "--timeout", "20").returncode == 0
 
 
 def test__unreachable_etcd__is_found(cluster: Cluster) -> None:

@@ -172,10 +172,23 @@ def test__connection_from_a_strange_address__is_refused(three: list[HostCluster]
 def test__message_with_another_cookie__is_refused(three: list[HostCluster]) -> None:
     three[0].environment_extra["QUAESTOR_COOKIE"] = "ab" * 32
     try:
-        assert three[0].run("status").returncode == 4
+        answer = three[0].run("status")
+        assert (answer.returncode, "as it does for another cookie" in answer.stderr) == (4, True)
     finally:
         del three[0].environment_extra["QUAESTOR_COOKIE"]
     assert three[0].run("status").returncode == 0
+
+
+@pytest.mark.long
+def test__cookie_file_that_is_replaced__commands_still_work_and_doctor_says_so(three: list[HostCluster]) -> None:
+    file = three[0].directory.parent / "cookie"
+    right = file.read_bytes()
+    file.write_bytes(b"x" * 32)
+    try:
+        assert "3/3 hosts answer" in three[0].run("status").stdout
+        assert "does not have the cookie with which many was started" in three[0].run("doctor", "-o", "json").stdout
+    finally:
+        file.write_bytes(right)
 
 
 def test__port_of_the_actors_is_taken__nothing_is_started(three: list[HostCluster]) -> None:

@@ -174,6 +174,7 @@ def _running(directory: Path) -> Iterator[Finding]:
             f"{_down(directory)}",
         )
     else:
+        yield from _of_replaced_cookie(directory, cookie)
         yield from _unkept(directory, reply.tree)
         yield from _of_descriptors(reply.tree)
         yield from _suspended(reply.tree)
@@ -237,6 +238,19 @@ def _suspended(tree: TreeView) -> Iterator[Finding]:
                 where=f"pid {member.pid}",
                 remedy=f"kill -CONT {member.pid}",
             )
+
+
+def _of_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
+    """Yield a cookie file of several hosts that no longer has the cookie in use."""
+    copy = directory / runtime_directory.COOKIE_COPY_NAME
+    if file.parent != directory and copy.exists() and _differs(file, copy.read_bytes().hex()):
+        yield Finding(
+            check="cookie",
+            severity=Severity.WARNING,
+            what=f"the cookie file does not have the cookie with which {directory.name} was started, or cannot be read",
+            where=str(file),
+            remedy=f"restore it from {copy}; or copy the new one to all hosts, and restart the cluster on each",
+        )
 
 
 def _differs(file: Path, digits: str) -> bool:

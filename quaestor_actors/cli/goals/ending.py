@@ -18,13 +18,14 @@ from quaestor_actors.cli.asking.ending import ask_to_end
 from quaestor_actors.cli.asking.hosts import ask_root
 from quaestor_actors.cli.goals.goals import blocker_line, blockers_of_shutdown
 from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.system.network.actor_system import TurnedAwayError
 from quaestor_actors.system.network.running_clusters import RETURN_S, is_alive
 
 POLL_S = 0.25
 SILENCE_S = 15.0
 """A root without a launcher hangs if it does not answer for this long. A launcher itself replaces a root that hangs."""
 REPLACEMENT_S = 30.0
-"""A launcher has replaced a root that hangs after this time. One that still does not answer has another cookie."""
+"""A launcher has replaced a root that hangs after this time. Then the launcher gets a signal in any case."""
 KILL_S = 10.0
 LEFT_BY_LAUNCHER = (runtime_directory.SYSTEM_NAME, runtime_directory.ADMIN_PID_NAME, "scaled.json")
 """The files that a launcher removes when its cluster ends."""
@@ -112,7 +113,8 @@ class EndOfCluster:
                     # The launcher sees to the rest, even if the root hangs now.
                     self.waiting("waiting for the actors to end", "")
                 else:
-                    self._go_on_without_answer(launcher, asking, can_ask=isinstance(error, NotRunningError))
+                    can_ask = isinstance(error, NotRunningError) and not isinstance(error, TurnedAwayError)
+                    self._go_on_without_answer(launcher, asking, can_ask=can_ask)
 
     def _go_on_without_answer(self, launcher: WatchedProcess, asking: _Asking, *, can_ask: bool) -> None:
         """Wait for a root that can be asked; if there is none for long, send the launcher a signal."""
@@ -155,8 +157,9 @@ class EndOfCluster:
                     tree = self._tree()
                 answered_at = time.monotonic()
                 self._show(tree)
-            except NotRunningError:
-                if self.force or time.monotonic() > answered_at + SILENCE_S:
+            except NotRunningError as error:
+                patience_s = RETURN_S if isinstance(error, TurnedAwayError) else SILENCE_S
+                if self.force or time.monotonic() > answered_at + patience_s:
                     break
                 self.waiting(
                     "the root actor does not answer", "if it hangs, it is killed soon; --force does so at once"

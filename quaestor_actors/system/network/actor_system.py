@@ -15,6 +15,7 @@ from thespian.system import isInternalActorSystemMessage, multiprocTCPBase
 from thespian.system.messages.admin import QueryAck, QueryExists
 from thespian.system.transport import ReceiveEnvelope, SendStatus
 
+from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.errors import NotRunningError, OperationError
 from quaestor_actors.system.network import convention
 from quaestor_actors.system.network.transport import SealedTCPTransport
@@ -30,6 +31,10 @@ class SealedTCPBase(multiprocTCPBase.ActorSystemBase):  # type: ignore[misc]  # 
     """Thespian's multiprocTCPBase on the hardened transport."""
 
     transportType = SealedTCPTransport  # noqa: N815 - Thespian's name
+
+
+class TurnedAwayError(NotRunningError):
+    """An actor system has closed a connection without an answer: it has another cookie, or is just ending."""
 
 
 class AttachedBase(SealedTCPBase):
@@ -59,6 +64,11 @@ class AttachedBase(SealedTCPBase):
             if not self.transport.owes(self.adminAddr):
                 # The administrator may have ended before it answered. Then the next question fails.
                 sending = self._tx_to_admin(QueryExists())
+        if self.transport.is_turned_away:
+            raise TurnedAwayError(
+                "the cluster's actor system closes the connection without an answer, as it does for another cookie: "
+                f"restore the cookie file, or {COOKIE_VARIABLE}, with which it was started; or run `quaestor down`"
+            )
         raise NotRunningError("the cluster's actor system does not answer")
 
 

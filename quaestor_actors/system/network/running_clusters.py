@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
-from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.records import cluster_marks, runtime_directory
 from quaestor_actors.adapters.records.cluster_marks import Role
 from quaestor_actors.adapters.records.launchers import BALANCER_ALONE, possible_clusters
@@ -18,7 +17,6 @@ from quaestor_actors.adapters.records.runtime_directory import SystemRecord
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.system.network import cookie
 
 RETURN_S = 3.0
@@ -320,8 +318,6 @@ def cookie_of(directory: Path, record: SystemRecord) -> bytes:
 def _find_cookie(directory: Path, record: SystemRecord) -> Path:
     if not record.cookie_file:
         return directory / "cookie"
-    try:
-        remote_disks.require_answer(Path(record.cookie_file))
-    except UnresponsiveError:
-        return directory / runtime_directory.COOKIE_COPY_NAME
-    return Path(record.cookie_file)
+    # The user's file may have been replaced or removed since the start, and its disk may hang.
+    copy = directory / runtime_directory.COOKIE_COPY_NAME
+    return copy if copy.exists() else Path(record.cookie_file)
