@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quaestor_actors.core.hosts import membership
-from quaestor_actors.core.hosts.membership import FAREWELL, HOST, ROOT, Host, HostState, Membership
+from quaestor_actors.core.hosts.membership import FAREWELL, HOST, REFUSAL, ROOT, Host, HostState, Membership
 
 A2 = "10.0.0.2:7071"
 SAYS = {HOST: "a2", ROOT: "root of a2"}
@@ -60,6 +60,14 @@ def test__left_in_order__is_the_reason() -> None:
     before, _ = membership.greeted(three(), A2, SAYS, 6.0)
     _, news = membership.lost(before, A2, {**SAYS, FAREWELL: True}, 8.0)
     assert told(news) == ("a2", HostState.LOST, 8.0, "it has left")
+
+
+def test__host_that_refuses_this_one__is_reported_once_with_the_causes_until_it_ceases() -> None:
+    refusing, news = membership.lost(three(), A2, {REFUSAL: True}, 8.0)
+    assert news is not None
+    assert (news.state, "another cookie" in news.reason) == (HostState.AWAITED, True)
+    assert membership.lost(refusing, A2, {REFUSAL: True}, 8.5)[1] is None
+    assert membership.lost(refusing, A2, {REFUSAL: False}, 9.0)[0] == three()
 
 
 def test__another_name__is_reported_with_the_cause() -> None:

@@ -10,6 +10,7 @@ _SELECTOR = ("tests/core/test_selector.py",)
 _CONVENTION = ("tests/system/test_convention_stall.py",)
 _RECORDS = ("tests/actors/test_records.py",)
 _TURNS = ("tests/core/test_turns.py",)
+_CONFIGURATIONS = ("tests/core/test_coordination_configurations.py",)
 _CARRIED = ("tests/system/test_asked_changes.py", "tests/adapters/test_configuration_files.py")
 
 FAULTS_OF_HOSTS = (
@@ -138,5 +139,47 @@ FAULTS_OF_HOSTS = (
         old="if name in _NEWER and self._version != UNHEARD:",
         new="if name in _NEWER and self._version == 7:",
         tests=("tests/actors/test_crossing.py",),
+    ),
+    Fault(
+        name="agreement: a first declaration brings back what a change has removed",
+        file="core/hosts/agreement.py",
+        old="if item not in agreement.changed and count >",
+        new="if count >",
+        tests=_CONFIGURATIONS,
+    ),
+    Fault(
+        name="agreement: a rollback takes members from other hosts",
+        file="core/hosts/agreement.py",
+        old="if is_old and item != _HOST + name}",
+        new="if False}",
+        tests=_CONFIGURATIONS,
+    ),
+    Fault(
+        name="agreement: a member of a host of version 0.2 is deleted",
+        file="core/hosts/agreement.py",
+        old="return is_known and not",
+        new="return not",
+        tests=_CONFIGURATIONS,
+    ),
+    Fault(
+        name="agreement: a record is deleted while a host has the job",
+        file="core/hosts/roles.py",
+        old="(self.cluster, key))} - declared",
+        new="(self.cluster, key))}",
+        tests=_CONFIGURATIONS,
+    ),
+    Fault(
+        name="agreement: a host that is not listed keeps the coordination",
+        file="core/hosts/roles.py",
+        old=" or self.is_unlisted(found.value):",
+        new=":",
+        tests=_CONFIGURATIONS,
+    ),
+    Fault(
+        name="hosts: a connection comes from the address that the kernel chooses",
+        file="system/network/transport.py",
+        old="if make is socket.socket and self._networks:",
+        new="if False:",
+        tests=("tests/system/test_convention.py",),
     ),
 )

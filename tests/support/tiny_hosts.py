@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sys
 import time
+from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from support.tiny_system import COOKIE
 from thespian.actors import Actor, ActorAddress, ActorSystemConventionUpdate
 
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
+from quaestor_actors.core.hosts.membership import REFUSAL
 from quaestor_actors.system.network import actor_system, settings
 from quaestor_actors.system.network.actor_system import Connection, format_address
 from quaestor_actors.system.network.settings import Interface
@@ -32,16 +34,18 @@ class Listener(Actor):
             case ActorSystemConventionUpdate():
                 peer = format_address(message.remoteAdminAddress)
                 state = "there" if message.remoteAdded else "lost"
+                state = "refuses" if message.remoteCapabilities.get(REFUSAL) else state
                 self.send(self.launcher, (state, peer, message.remoteCapabilities.get("Tiny", "")))
 
 
 def run(directory: Path, address: str, port: int, peers: tuple[str, ...]) -> None:
     """Run a host until standard input ends; each line from there becomes its capability."""
+    accepted = (address, *(peer.partition(":")[0] for peer in peers))
     settings.configure(
         cookie=COOKIE,
         log_path=directory / "system.log",
         pid_path=directory / "admin.pid",
-        interface=Interface(address=address),
+        interface=Interface(address=address, networks=tuple(map(ip_network, accepted))),
         outlives_launcher=False,
     )
     adopt_orphans()

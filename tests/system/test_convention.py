@@ -146,3 +146,21 @@ def test__nothing_happens__no_news(hosts: list[Host]) -> None:
     with pytest.raises(TimeoutError):
         wait_until(lambda: [host.news for host in hosts] != before, 4, "a false alarm")
     assert time.monotonic() - since >= 4
+
+
+@pytest.mark.long
+def test__hosts__connect_from_their_listed_addresses__and_one_that_is_refused_learns_it(tmp_path: Path) -> None:
+    # The kernel would connect from 127.0.0.1, which none of them accepts.
+    a2, a3, a4 = found = [Host(tmp_path / f"a{number}", f"127.0.0.{number}", free_port()) for number in (2, 3, 4)]
+    try:
+        a2.start(a3)
+        a3.start(a2)
+        a4.start(a2)
+        wait_until(lambda: all_know([a2, a3]), PATIENCE_S, "the listed hosts to know each other")
+        wait_until(lambda: a4.knows(a2) == ("refuses", ""), PATIENCE_S, "the refusal")
+        a2.end()
+        wait_until(lambda: a4.knows(a2) == ("lost", ""), PATIENCE_S, "the end of the refusal")
+        assert "refuses" not in {state for _, state, _, _ in a3.news}
+    finally:
+        for host in found:
+            host.end()

@@ -22,6 +22,15 @@ FAREWELL = "Quaestor Farewell"
 LEFT = "it has left"
 """The reason for the loss of such a host."""
 
+REFUSAL = "Quaestor Refusal"
+"""In place of the capabilities of a host that is not there: whether it closes this host's connections unanswered."""
+
+_REFUSES = (
+    "it closes this host's connections without an answer, as it does for another cookie, and for an address that its "
+    "`hosts` and `allowedNetworks` lack; its system.log says which"
+)
+_SILENT = {"awaited": "not heard yet", "lost": "not heard any more"}
+
 
 class HostState(StrEnum):
     """The state of a host, as this host knows it."""
@@ -86,7 +95,7 @@ def create(administrators: Mapping[str, str], *, own: str, now: float) -> Member
             administrator=administrator,
             state=HostState.HERE if name == own else HostState.AWAITED,
             since=now,
-            reason="" if name == own else "not heard yet",
+            reason="" if name == own else _SILENT[HostState.AWAITED],
         )
         for name, administrator in administrators.items()
     }
@@ -127,7 +136,7 @@ def greeted(
 def lost(
     membership: Membership, administrator: str, capabilities: Mapping[str, Any], now: float
 ) -> tuple[Membership, Host | None]:
-    """Record that a host has left, or is silent.
+    """Record that a host has left, is silent, or refuses this one.
 
     Args:
         membership: the hosts before.
@@ -136,12 +145,15 @@ def lost(
         now: monotonic seconds.
 
     Returns:
-        The hosts, and this one if it was there before; else None.
+        The hosts, and this one if it was there before, or its reason has changed; else None.
     """
     before = membership.at(administrator)
+    if before is not None and before.state in _SILENT and REFUSAL in capabilities:
+        after = replace(before, reason=_REFUSES if capabilities[REFUSAL] else _SILENT[before.state])
+        return _put(membership, after), None if after == before else after
     if before is None or before.state is not HostState.JOINED:
         return membership, None
-    reason = LEFT if FAREWELL in capabilities else "not heard any more"
+    reason = LEFT if FAREWELL in capabilities else _SILENT[HostState.LOST]
     after = replace(before, state=HostState.LOST, since=now, reason=reason, root=None)
     return _put(membership, after), after
 

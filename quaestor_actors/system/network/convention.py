@@ -16,11 +16,11 @@ from thespian.actors import ActorAddress, ActorSystemConventionUpdate
 from thespian.system.admin import convention as stock
 from thespian.system.messages.convention import ConventionDeRegister, ConventionRegister
 from thespian.system.timing import ExpirationTimer, currentTime
-from thespian.system.transport import TransmitIntent
+from thespian.system.transport import SendStatus, TransmitIntent
 from thespian.system.transport.TCPTransport import TCPTransport
 
 from quaestor_actors.core import crossing
-from quaestor_actors.core.hosts.membership import FAREWELL, HOST
+from quaestor_actors.core.hosts.membership import FAREWELL, HOST, REFUSAL
 
 PEERS = "Quaestor Peers"
 """The capability with the administrators of the other hosts, each as `host:port`."""
@@ -43,6 +43,9 @@ STALL_S = 0.25
 PARDON = 2 * GREETING_PERIOD
 """The time of two greetings. They may be late, too: the cause that stopped this host may have stopped the others."""
 
+REFUSALS = 3
+"""A host refuses this one if it turns away so many greetings in a row. One that ends may turn away a single one."""
+
 
 class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian has no type information
     """The other hosts as one administrator knows them. This class replaces Thespian's own.
@@ -58,6 +61,10 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         # The administrator sleeps until this timer expires, and reads it again only then.
         self._conventionRegistration = ExpirationTimer(GREETING_PERIOD)
         self._checked_at = currentTime()
+        self._turned_away: dict[str, int] = {}
+        """For each other host, how many greetings in a row it has turned away."""
+        self._refusals: list[ActorSystemConventionUpdate] = []
+        """What the handlers have yet to get about them."""
 
     def isConventionLeader(self) -> bool:  # noqa: N802 - Thespian's name
         """Return True: no other host leads this administrator."""
@@ -110,7 +117,9 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
         sends = self._convention_leader_checks(now)
         if self._conventionRegistration.view(now).expired():
             sends = [*sends, *self.setup_convention()]
-        return list(sends)
+        refusals, self._refusals = self._refusals, []
+        unknown = (each for each in refusals if self._conventionMembers.find(each.remoteAdminAddress) is None)
+        return [*sends, *(intent for each in unknown for intent in self._notifications_of(each))]
 
     def _pardon(self, now: float) -> None:
         """Give hosts that seem silent some more time, because this host stood still."""
@@ -133,7 +142,16 @@ class Convention(stock.LocalConventionState):  # type: ignore[misc]  # Thespian 
     def _greeting(self, peer: ActorAddress, *, first: bool) -> TransmitIntent:
         # A greeting that cannot be delivered is useless when the next one is due, so it expires.
         message = ConventionRegister(self.myAddress, dict(self.capabilities), first)
-        return TransmitIntent(peer, message, maxPeriod=GREETING_PERIOD)
+        return TransmitIntent(peer, message, self._count_refusal, self._count_refusal, maxPeriod=GREETING_PERIOD)
+
+    def _count_refusal(self, result: Any, greeting: TransmitIntent) -> None:
+        """Report each greeting that a host refuses, as a handler may be new, and the first one after them."""
+        peer = greeting.targetAddr
+        before = self._turned_away.get(str(peer), 0)
+        is_turned_away = result != SendStatus.Sent and getattr(greeting, "is_turned_away", False)
+        count = self._turned_away[str(peer)] = before + 1 if is_turned_away else 0
+        if max(before, count) >= REFUSALS:
+            self._refusals.append(ActorSystemConventionUpdate(peer, {REFUSAL: is_turned_away}, False))  # noqa: FBT003 - Thespian's signature
 
 
 def capabilities_of(*, peers: tuple[str, ...], start: str, host: str) -> dict[str, Any]:

@@ -8,8 +8,10 @@ cannot make.
 from __future__ import annotations
 
 import logging
+import socket
 import time
 from collections import deque
+from contextlib import suppress
 from datetime import timedelta
 from ipaddress import ip_address
 from typing import Any
@@ -59,6 +61,9 @@ minute.
 """
 
 _NAME_END = b" "
+
+_IP_BIND_ADDRESS_NO_PORT = 24
+"""Of ip(7); Python names it from 3.12 on. The kernel then chooses the port at `connect`, as for an unbound socket."""
 
 log = logging.getLogger("transport")
 
@@ -238,6 +243,19 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
 
     # Sending
 
+    def new_socket(self, make: Any, *args: Any, **kwargs: Any) -> Any:
+        """Return a socket. Among several hosts it connects from this host's address, which the others accept.
+
+        The kernel would choose by its routes, and a machine may have several addresses.
+        """
+        made = super().new_socket(make, *args, **kwargs)
+        if make is socket.socket and self._networks:
+            # If the machine has lost its address, the connection fails or is refused like any other.
+            with suppress(OSError):
+                made.setsockopt(socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
+                made.bind((self._own_host, 0))
+        return made
+
     def _schedulePreparedIntent(self, intent: Any, has_exclusive_flag: Any = False) -> None:  # noqa: N802, FBT002 - Thespian's signature
         """Begin to send a message, or let it wait for an older one to the same target."""
         if intent.targetAddr == self.myAddress:
@@ -330,6 +348,9 @@ class SealedTCPTransport(stock.TCPTransport):  # type: ignore[misc]  # Thespian 
     def _next_XMIT_6(self, intent: Any) -> Any:  # noqa: N802 - Thespian's name
         """Arrange for another attempt."""
         self.is_turned_away = True
+        if hasattr(intent, "ackbuf"):
+            # The peer has accepted the connection, and closed it in place of an answer.
+            intent.is_turned_away = True
         retry_soon(intent)
         return super()._next_XMIT_6(intent)
 
