@@ -114,7 +114,8 @@ ANSWERS = {
         "build pull push image images rmi tag commit volume volumes network export import publish manifest builder "
         "checkpoint context plugin stack swarm trust secret package"
     ),
-    "the registry is in etcd, and `etcdctl` reads its keys": "kv put snapshot",
+    "the registry is in etcd, and `etcdctl` reads its keys": "kv put",
+    "`quaestor backup FILE` saves shared states and the records of jobs": "snapshot",
     "commands need no authentication: they find your user's clusters on this machine": "login logout auth acl open",
 }
 """What to type, and the words of other tools for it."""

@@ -54,6 +54,8 @@ COMMANDS = {
     "abort": ("trial", "abort", "Roll back a configuration that is on trial."),
     "history": ("history", "history", "Show the configurations that were in force."),
     "rollback": ("rollback", "rollback", "Roll back to a previous configuration."),
+    "backup": ("backup", "backup", "Write shared states and the records of jobs to a file."),
+    "restore": ("backup", "restore", "Restore a backup, and raise all fencing tokens."),
     "discover": ("discover", "discover", "Ask the balancer where a service is."),
     "health": ("health", "health", "Ask a server whether it is serving."),
     "load": ("load", "load", "Ask a server how busy it is."),

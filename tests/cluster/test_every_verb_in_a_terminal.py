@@ -106,6 +106,9 @@ def test__every_verb__in_a_terminal(cluster: Cluster, window: Tmux, tmp_path: Pa
             # These print the text of members, a file or a path, whose lines may be long.
             run(other, *command, may_wrap=True)
             done.add(command[0])
+        for command in (("backup", str(tmp_path / "backup")), ("restore", str(tmp_path / "backup"), "--yes")):
+            assert "records" in run(other, *command, may_wrap=True).replace("\n", "")
+            done.add(command[0])
         before = cluster.status()
         for key, expected, command, seen in (
             ("C-c", 130, ("status", "-w"), "Worker/2"),

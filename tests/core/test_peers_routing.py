@@ -41,6 +41,7 @@ def test__message_for_a_missing_member__fails_with_the_names_of_others_or_the_do
 
 def test__message_for_the_leader__waits_for_one_but_not_for_another_program() -> None:
     assert receiver("shop", Group(members=MEMBERS), None, is_repeat=False) is None
+    assert receiver("shop", Group(members=MEMBERS, leader=leader("quaestor restore")), None, is_repeat=False) is None
     found = receiver("shop", Group(members=MEMBERS, leader=leader("etcdctl")), None, is_repeat=False)
     assert isinstance(found, Failure)
     assert found.reason == "etcdctl leads shop, and is another program, which takes no messages"

@@ -88,8 +88,8 @@ FAULTS_OF_CHANGES_BY_PROGRAMS = (
     Fault(
         name="changes: nobody has restarted a member",
         file="actors/root/root.py",
-        old="CommandMembers(command=request.command, members=members, by=request.by)",
-        new="CommandMembers(command=request.command, members=members)",
+        old="CommandMembers(command=request.command, members=members, by=request.by, record=record)",
+        new="CommandMembers(command=request.command, members=members, record=record)",
         tests=_OPERATING,
     ),
     Fault(

@@ -15,7 +15,7 @@ from quaestor_actors.core.agent import group as groups
 from quaestor_actors.core.agent.state import Event, Group
 from quaestor_actors.core.hosts.grants import JobRecord
 from quaestor_actors.core.job import runs, words
-from quaestor_actors.core.job.record import Record, Run, record_in, text_of
+from quaestor_actors.core.job.record import Record, Run, record_in, restore_record, text_of
 from quaestor_actors.core.job.runs import Job, JobRules, Now
 from quaestor_actors.core.member.state import Effect, MemberState
 from quaestor_actors.core.spec import JobSpec
@@ -87,6 +87,15 @@ class JobRuns:
         if self._job is None or self._job_token != stored.token:
             self._job, self._job_token = Job(record=record or Record()), stored.token
         self._job = replace(self._job, stored=None if record is None else record.running)
+
+    def restore(self, text: str) -> None:
+        """Take the record from a backup. The command that has brought it then pauses or resumes the job."""
+        if self._job is None or self._rules.is_floating:
+            self._owner.log.error("%s cannot take the record of a backup now", self._rules.member_id)
+            return
+        record = replace(restore_record(record_in(text), self._job.record), paused=self._job.record.paused)
+        self._job = replace(self._job, record=record)
+        self._save(record)
 
     @property
     def _current(self) -> Job | None:

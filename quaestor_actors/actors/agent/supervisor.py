@@ -179,8 +179,7 @@ class AgentSupervisor(CarriedActor):
             case ReplaceAll():
                 self._apply(*self._look_at_needs(), message)
             case CommandMembers():
-                self._command = message.number
-                self._apply(*self._look_at_needs(), *events_of(message))
+                self._obey(message)
             case JobRecord():
                 self._take_record(message)
             case RegistryAt():
@@ -297,6 +296,12 @@ class AgentSupervisor(CarriedActor):
             file = JobFile(self._log_directory, self._spec.agent_type, runtime=self._runtime_directory)
             self._job = JobRuns(self, file=file, ring=self._ring)
         self._job.take(self._plan, spec)
+
+    def _obey(self, command: CommandMembers) -> None:
+        self._command = command.number
+        if command.record and self._job is not None:
+            self._job.restore(command.record)
+        self._apply(*self._look_at_needs(), *events_of(command))
 
     def _take_record(self, stored: JobRecord) -> None:
         if self._job is not None:

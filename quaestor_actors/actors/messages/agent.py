@@ -113,6 +113,8 @@ class CommandMembers:
     """As in `CommandRequest`."""
     number: int = 0
     """Increases with every command; see `AgentChanged.last_command`."""
+    record: str = ""
+    """From a backup: the record that a job takes before the command."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -82,6 +82,8 @@ class CommandRequest(Crossing):
     selectors: tuple[str, ...]
     by: str = ""
     """The name of the client of the HTTP API that wants it; empty: somebody at a command line."""
+    records: tuple[tuple[str, str], ...] = ()
+    """From a backup: agents of jobs, each with the record that it takes before the command. 0.2.0 only obeys that."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

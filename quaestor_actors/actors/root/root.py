@@ -532,9 +532,9 @@ class RootSupervisor(ProcessActor):
             members = tuple(m for m in chosen.members if m.rpartition("/")[0] == agent.agent_type)
             if not members or chosen.unknown or (request.command is Command.RUN_NOW and agent.job is None):
                 continue
-            command = self._pending.add(
-                name, CommandMembers(command=request.command, members=members, by=request.by), self._view.members
-            )
+            record = dict(request.records).get(agent.agent_type, "")
+            command = CommandMembers(command=request.command, members=members, by=request.by, record=record)
+            command = self._pending.add(name, command, self._view.members)
             # If the agent's supervisor ends before it has carried out the command, its successor gets it.
             if (address := self._children.address(name)) is not None:
                 self.send(address, command)

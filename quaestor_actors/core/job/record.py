@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from enum import StrEnum
 from typing import Any, Final
 
@@ -97,6 +97,22 @@ class Record:
     def running(self) -> Run | None:
         """The run that has begun, and not ended."""
         return next((run for run in self.runs if run.outcome == Outcome.RUNNING), None)
+
+
+def restore_record(saved: Record, present: Record) -> Record:
+    """Return the record of a job after a restore: the saved runs and pause, and the present run, if there is one.
+
+    The saved times do not count: those after the backup may have run, so none of them is missed, or runs again.
+    """
+    running, why = present.running, "was running when the backup was taken"
+    runs = [
+        replace(run, outcome=Outcome.UNKNOWN.value, reason=why) if run.outcome == Outcome.RUNNING else run
+        for run in saved.runs
+        if run != running
+    ]
+    if running is not None:
+        runs.append(replace(running, number=max(running.number, runs[-1].number + 1 if runs else 1)))
+    return replace(saved, schedule=present.schedule, covered=present.covered, due=present.due, runs=tuple(runs))
 
 
 def text_of(record: Record) -> str:

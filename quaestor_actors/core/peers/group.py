@@ -17,6 +17,8 @@ T = TypeVar("T")
 
 LOST = "its host, or the connection from there to etcd, was lost"
 """The reason for an end that no peers daemon has reported."""
+RESTORE = "quaestor restore"
+"""The name under which a restore takes part in elections."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,6 +64,11 @@ class Group:
     def token(self) -> int:
         """The token of the present term; 0: no member leads."""
         return 0 if self.leader is None else self.leader.create_revision
+
+    @property
+    def is_being_restored(self) -> bool:
+        """Whether a restore has the leader's place. For members, nobody leads then."""
+        return self.leader is not None and self.leader.value == RESTORE and RESTORE not in self.members
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -40,7 +40,7 @@ def receiver(group: str, known: Group, to: str | None, *, is_repeat: bool) -> Me
         if is_repeat:
             return Failure("lost", f"{to} has ended, and may have handled the message or not")
         return Failure("no_member", f"{group} has no member {to}; it has {_named(known)}")
-    if known.leader is None:
+    if known.leader is None or known.is_being_restored:
         return None
     if (found := known.members.get(known.leader.value)) is not None:
         return found

@@ -1,0 +1,101 @@
+"""Reads the lasting data of groups and of a cluster from etcd, all at one revision."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import aclosing
+from dataclasses import dataclass
+from functools import partial
+from typing import TypeVar
+
+from quaestor_actors.adapters.etcd.store import EtcdStore
+from quaestor_actors.core.backup.elections import list_groups
+from quaestor_actors.core.hosts import cluster_keys
+from quaestor_actors.core.peers import keys
+from quaestor_actors.core.peers.group import Group
+from quaestor_actors.core.peers.keys import ValueName
+from quaestor_actors.core.revision_offset import read_offset
+from quaestor_actors.core.spec import Slot
+from quaestor_actors.core.store import KeyValue, StoreFullError, StoreUnavailableError
+
+T = TypeVar("T")
+
+PATIENCE_S = 10.0
+"""How long a failed call is repeated. etcd may elect a leader, or restart."""
+RETRY_S = 0.2
+PAGE_BYTES = 2_000_000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Stored:
+    """What etcd has at one revision."""
+
+    highest: int
+    """No token or revision that it has handed out is higher."""
+    groups: Mapping[str, Group]
+    values: Mapping[ValueName, str]
+    jobs: Mapping[str, str]
+    """The records of floating jobs, by their agents."""
+    steps: Mapping[str, str]
+    """Likewise of one-off steps."""
+    running_steps: frozenset[str]
+    """The one-off steps that a host runs now."""
+
+
+async def repeat(call: Callable[[], Awaitable[T]]) -> T:
+    """Make a call until etcd answers. It must do no harm if it takes effect twice.
+
+    Raises:
+        StoreError: etcd refuses it, or has not answered for `PATIENCE_S`.
+    """
+    give_up_at = None
+    while True:
+        try:
+            return await call()
+        except StoreUnavailableError as error:
+            give_up_at = give_up_at or time.monotonic() + PATIENCE_S
+            if isinstance(error, StoreFullError) or time.monotonic() > give_up_at:
+                raise
+        await asyncio.sleep(RETRY_S)
+
+
+async def read_stored(etcd: EtcdStore, cluster: str) -> Stored:
+    """Return the data of all groups, and those of a cluster unless its name is empty.
+
+    Raises:
+        StoreError: etcd refuses, or does not answer.
+    """
+    # If etcd forgets the revision meanwhile, everything is read again.
+    return await repeat(partial(_read_stored, etcd, cluster))
+
+
+async def _read_stored(etcd: EtcdStore, cluster: str) -> Stored:
+    revision = (await etcd.get(keys.OFFSET_KEY)).revision
+
+    async def read(prefix: str) -> AsyncIterator[KeyValue]:
+        async with aclosing(etcd.pages(prefix, page_bytes=PAGE_BYTES, revision=revision)) as pages:
+            async for page in pages:
+                for entry in page.entries:
+                    yield entry
+
+    entries = {each.key: each async for each in read(keys.PREFIX)}
+    if cluster:
+        entries |= {each.key: each async for each in read(cluster_keys.prefix_of(cluster))}
+    offsets = (read_offset(entries.get(key)) for key in (keys.OFFSET_KEY, cluster_keys.offset_key(cluster)))
+    slots = {key: slot for key in entries if (slot := cluster_keys.parse_slot(key))}
+    return Stored(
+        highest=revision + max(offsets),
+        groups=list_groups(entries.values()),
+        values={name: each.value async for each in read(keys.VALUES) if (name := keys.parse_value(each.key))},
+        jobs={s.agent: entries[key].value for key, s in slots.items() if key == cluster_keys.record_key(cluster, s)},
+        steps={s.agent: entries[key].value for key, s in slots.items() if key == cluster_keys.step_key(cluster, s)},
+        running_steps=frozenset(s.agent for s in slots.values() if _is_running(entries, cluster, s)),
+    )
+
+
+def _is_running(entries: Mapping[str, KeyValue], cluster: str, step: Slot) -> bool:
+    """Return whether a step has no result yet: its record is as it was written together with the claim."""
+    claim, record = (entries.get(key(cluster, step)) for key in (cluster_keys.claim_key, cluster_keys.step_key))
+    return claim is not None and record is not None and record.mod_revision == claim.create_revision

@@ -1,0 +1,105 @@
+"""Writes and reads the file of a backup."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import BinaryIO
+
+from quaestor_actors.adapters.machine import remote_disks
+from quaestor_actors.adapters.records.runtime_directory import write_atomically
+from quaestor_actors.core.backup.contents import Backup
+from quaestor_actors.core.backup.file_format import (
+    BEGINNING,
+    UnusableBackupError,
+    format_backup,
+    parse_backup,
+    parse_header,
+)
+from quaestor_actors.errors import ConflictError, OperationError
+
+
+def read_backup(path: Path) -> Backup:
+    """Return the backup in a file.
+
+    Raises:
+        UnusableBackupError: the file cannot be read, or is no whole backup; the text continues a sentence about it.
+    """
+    with _open(path) as file:
+        return parse_backup(file)
+
+
+def write_backup(path: Path, backup: Backup, *, is_forced: bool) -> None:
+    """Write a private file. It gets its name only when it is on the disk, and has been read back.
+
+    Args:
+        path: the file. A link stays, and its target is replaced.
+        backup: the content.
+        is_forced: also replace a file that is no backup, or a backup with data that etcd has lost since.
+
+    Raises:
+        ConflictError: the file must not be replaced.
+        OperationError: it cannot be written, and is as before.
+    """
+    remote_disks.require_answer(path)
+    target = Path(os.path.realpath(path))
+    unchecked = target.parent / f".quaestor-backup.{os.getpid()}"
+    try:
+        if target.exists():
+            _check_replaceable(path, backup, is_forced=is_forced)
+        try:
+            write_atomically(unchecked, b"".join(format_backup(backup)), is_synced=True)
+            if read_backup(unchecked) != backup:
+                raise UnusableBackupError("has other contents")
+            unchecked.replace(target)
+        finally:
+            unchecked.unlink(missing_ok=True)
+        _sync_directory(target.parent)
+    except OSError as error:
+        raise OperationError(f"cannot write {path}: {error.strerror}") from error
+    except UnusableBackupError as error:
+        raise OperationError(f"{path} was not written: when read back, the new file {error}") from error
+
+
+def _check_replaceable(path: Path, backup: Backup, *, is_forced: bool) -> None:
+    if not path.is_file():
+        raise ConflictError(f"{path} is no regular file: name one")
+    if is_forced or not path.stat().st_size:
+        return
+    remedy = "name another file, or replace it with --force"
+    try:
+        with _open(path) as file:
+            previous = parse_header(file.readline())
+    except UnusableBackupError as error:
+        raise ConflictError(f"{path} {error}: {remedy}") from error
+    if previous.highest > backup.highest:
+        raise ConflictError(
+            f"{path} has a backup up to revision {previous.highest}, and the new one only up to {backup.highest}, so "
+            f"it may have data that are lost: {remedy}"
+        )
+
+
+@contextmanager
+def _open(path: Path) -> Iterator[BinaryIO]:
+    """Open a file that begins like a backup. Another file may be endless, or have no lines."""
+    remote_disks.require_answer(path)
+    try:
+        if path.exists() and not path.is_file():
+            raise UnusableBackupError("is no regular file")
+        with path.open("rb") as file:
+            if file.read(len(BEGINNING)) != BEGINNING:
+                raise UnusableBackupError("is no backup of quaestor")
+            file.seek(0)
+            yield file
+    except OSError as error:
+        raise UnusableBackupError(f"cannot be read ({error.strerror})") from error
+
+
+def _sync_directory(directory: Path) -> None:
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,126 @@
+"""`quaestor backup` and `quaestor restore`: shared states, the records of jobs, and the height of fencing tokens."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import click
+
+from quaestor_actors.adapters.records.backup_file import read_backup, write_backup
+from quaestor_actors.cli.acting.restoring import INCOMPLETE, await_cluster, carry_out, open_target, plan_restore
+from quaestor_actors.cli.asking.backup import collect_backup
+from quaestor_actors.cli.asking.hosts import running_cluster
+from quaestor_actors.cli.asking.names import group_names
+from quaestor_actors.cli.commands.apply import yes_option
+from quaestor_actors.cli.commands.host_by_host import confirm
+from quaestor_actors.cli.drawing.backup import RestorePlan, describe_backup, list_changes
+from quaestor_actors.cli.exit_codes import ExitCode
+from quaestor_actors.cli.goals.following import TIMEOUT_S
+from quaestor_actors.cli.options import cluster_option
+from quaestor_actors.cli.remarks import remark
+from quaestor_actors.core.backup.contents import Backup, select_group
+from quaestor_actors.core.backup.file_format import UnusableBackupError
+from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
+
+CLOCK_ERROR_S = 60.0
+"""The clocks of two machines may differ so much without a warning."""
+
+file_argument = click.argument("file", type=click.Path(path_type=Path, readable=False))
+group_option = click.option(
+    "--group", metavar="NAME", shell_complete=group_names, help="Only this group, in the etcd that it uses here."
+)
+
+
+@click.command()
+@file_argument
+@click.option("--force", is_flag=True, help="Replace FILE even if it is no backup, or has later data than etcd.")
+@group_option
+@cluster_option
+def backup(file: Path, name: str | None, group: str | None, *, force: bool) -> None:
+    """Write shared states, the records of jobs and the highest fencing token to FILE.
+
+    The backup has the running cluster, with all groups in its etcd. Without a cluster, it has the groups of this
+    machine. Everything keeps running. Only you can read the file, and it replaces an earlier backup only after a check.
+
+    Example: quaestor backup /var/backups/shop.backup
+    """
+    _check_choice(name, group)
+    found = collect_backup(name, group)
+    write_backup(file, found, is_forced=force)
+    click.echo(f"{file}: {describe_backup(found)}")
+
+
+@click.command()
+@file_argument
+@yes_option
+@group_option
+@cluster_option
+def restore(file: Path, name: str | None, group: str | None, *, yes: bool) -> None:
+    """Replace shared states and the records of jobs with those in FILE, and raise all fencing tokens.
+
+    The command checks the file, shows the changes and asks for confirmation. Leaders end their terms, and floating
+    members restart. If it is interrupted, run it again.
+
+    The backup goes to the cluster that it came from, or to the one that you name. A backup of groups goes to the etcd
+    that their members use here.
+
+    Example: quaestor restore /var/backups/shop.backup
+    """
+    _check_choice(name, group)
+    found = _read(file, group)
+    directory = _find_cluster(found, name)
+    with open_target(found, directory) as target:
+        plan = plan_restore(found, target)
+        _show(file, found, plan)
+        if not yes:
+            confirm()
+        try:
+            carry_out(found, target, plan)
+        except KeyboardInterrupt:
+            remark(INCOMPLETE)
+            raise
+    if directory is not None and (late := await_cluster(directory, plan, TIMEOUT_S)):
+        remark(f"the backup is written, but {', '.join(late)} has not followed within {TIMEOUT_S:g} s")
+        raise click.exceptions.Exit(ExitCode.TIMED_OUT)
+    if plan.silent_hosts and any(job.host for job in found.jobs):
+        raise OperationError("not all hosts have the records of their jobs: restore again when they are back")
+    click.echo(f"restored {describe_backup(found)}")
+
+
+def _check_choice(cluster: str | None, group: str | None) -> None:
+    if cluster is not None and group is not None:
+        raise click.UsageError("--cluster includes the groups in its etcd: give only one of --cluster and --group")
+
+
+def _read(file: Path, group: str | None) -> Backup:
+    try:
+        found = read_backup(file)
+    except UnusableBackupError as error:
+        remark(f"{file} {error}; nothing was restored")
+        raise click.exceptions.Exit(ExitCode.USAGE) from error
+    if group is not None and group not in found.groups:
+        raise ConflictError(f"{file} has no group {group!r}; it has: {', '.join(sorted(found.groups)) or 'none'}")
+    return found if group is None else select_group(found, group)
+
+
+def _find_cluster(found: Backup, name: str | None) -> Path | None:
+    if name is not None:
+        return running_cluster(name)
+    try:
+        return running_cluster(found.cluster) if found.cluster else None
+    except NotRunningError as error:
+        choices = "--cluster restores it into another one, and --group restores one group"
+        raise NotRunningError(f"this is a backup of the cluster {found.cluster}; {choices}: {error}") from error
+
+
+def _show(file: Path, found: Backup, plan: RestorePlan) -> None:
+    click.echo(f"{file}: {describe_backup(found)}", err=True)
+    for line in list_changes(plan):
+        click.echo(line)
+    for agent in plan.unknown_jobs:
+        remark(f"left out: the cluster has no job {agent}")
+    for reason in plan.silent_hosts:
+        remark(f"left out: {reason}")
+    if plan.etcd and found.taken_at > time.time() + CLOCK_ERROR_S:
+        remark("this machine's clock is behind the backup's time: set it first, or tokens may fall")

@@ -1,0 +1,1 @@
+"""Backups: what they contain, their file format, and what a restore changes."""

@@ -1,0 +1,59 @@
+"""Decides what a restore changes: which values it writes and deletes, and which record each job gets."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final
+
+from quaestor_actors.core.backup.contents import Backup, JobName
+from quaestor_actors.core.job.record import Record
+from quaestor_actors.core.peers.keys import ValueName
+from quaestor_actors.core.store import MAX_OPERATIONS, Delete, Operation, Put
+
+BATCH_BYTES: Final = 250_000
+"""etcd takes 1.5 MB at once, but less must be on its disks within a second."""
+
+
+def compare_values(backup: Backup, present: Mapping[ValueName, str]) -> Iterator[tuple[ValueName, str | None]]:
+    """Yield the values to delete (None), and then those to write. Groups that the backup does not know keep theirs."""
+    yield from ((name, None) for name in present if name.group in backup.groups and name not in backup.values)
+    yield from ((name, value) for name, value in backup.values.items() if present.get(name) != value)
+
+
+def count_changes(backup: Backup, present: Mapping[ValueName, str]) -> dict[tuple[str, str], Counter[str]]:
+    """Return how many keys are to `add`, `replace` and `delete`, for each group and state with any."""
+    counts: defaultdict[tuple[str, str], Counter[str]] = defaultdict(Counter)
+    for name, value in compare_values(backup, present):
+        counts[name.group, name.state]["delete" if value is None else "replace" if name in present else "add"] += 1
+    return dict(counts)
+
+
+def list_operations(backup: Backup, present: Mapping[ValueName, str]) -> Iterator[Operation]:
+    """Yield the operations that give the groups of a backup its values."""
+    for name, value in compare_values(backup, present):
+        yield Delete(key=name.path) if value is None else Put(key=name.path, value=value)
+
+
+def divide(operations: Iterable[Operation]) -> Iterator[list[Operation]]:
+    """Yield at least one batch of operations. Each fits a transaction, and leaves room for one more operation."""
+    batch: list[Operation] = []
+    size = 0
+    for each in operations:
+        added = len(each.key.encode()) + (len(each.value.encode()) if isinstance(each, Put) else 0)
+        if batch and (len(batch) == MAX_OPERATIONS - 1 or size + added > BATCH_BYTES):
+            yield batch
+            batch, size = [], 0
+        batch.append(each)
+        size += added
+    yield batch
+
+
+def assign_records(saved: Mapping[JobName, Record], jobs: Iterable[JobName]) -> dict[JobName, Record]:
+    """Return the record for each job whose agent a backup knows.
+
+    A job takes the record of its own host. The hosts may be others now: then it takes that of another, a paused one
+    first, because a pause is easier to undo than a run.
+    """
+    by_agent = {name.agent: record for name, record in sorted(saved.items(), key=lambda each: bool(each[1].paused))}
+    return {job: saved.get(job, by_agent[job.agent]) for job in jobs if job.agent in by_agent}

@@ -1,0 +1,130 @@
+"""The file of a backup: lines of JSON. The first describes it, and the last has the SHA-256 of all lines before it.
+
+Readers ignore unknown fields. A new kind of line needs a new version.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from hashlib import sha256
+from sys import intern
+from typing import Any, Final, TypeVar
+
+from quaestor_actors.core.backup.contents import Backup, JobName
+from quaestor_actors.core.job.record import Record, record_in, text_of
+from quaestor_actors.core.peers.keys import ValueName
+
+T = TypeVar("T")
+
+FORMAT: Final = "quaestor-backup"
+VERSION: Final = 1
+BEGINNING: Final = f'{{"format":"{FORMAT}",'.encode()
+"""The first bytes in every version."""
+
+_ERRORS: Final = (ValueError, LookupError, TypeError, RecursionError)
+_encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
+
+
+class UnusableBackupError(ValueError):
+    """The text says what is wrong with the file."""
+
+
+def format_backup(backup: Backup) -> Iterator[bytes]:
+    """Yield the lines of the file."""
+    checksum = sha256()
+    for document in _list_documents(backup):
+        line = f"{_encode(document)}\n".encode(errors="backslashreplace")
+        checksum.update(line)
+        yield line
+    yield _format_end(checksum.hexdigest())
+
+
+def parse_header(line: bytes) -> Backup:
+    """Return a backup without its values and records, from the first line.
+
+    Raises:
+        UnusableBackupError: it is damaged, or of a later version.
+    """
+    try:
+        document = json.loads(line)
+        if (version := _take(document, "version", int)) == VERSION:
+            return Backup(
+                taken_at=_take(document, "taken_at", float),
+                cluster=_take(document, "cluster", str),
+                is_local=_take(document, "is_local", bool),
+                highest=_take(document, "highest", int),
+                groups=frozenset(map(str, _take(document, "groups", list))),
+            )
+    except _ERRORS as error:
+        raise _describe_damage(line, 1) from error
+    raise UnusableBackupError(f"has format {version}, and this version of quaestor reads format {VERSION}")
+
+
+def parse_backup(lines: Iterable[bytes]) -> Backup:
+    """Return the backup in the lines of a file.
+
+    Raises:
+        UnusableBackupError: it is damaged, cut off, or of a later version.
+    """
+    rest = iter(lines)
+    first = next(rest, b"")
+    header, checksum = parse_header(first), sha256(first)
+    values: dict[ValueName, str] = {}
+    jobs: dict[JobName, Record] = {}
+    steps: dict[str, str] = {}
+    for number, line in enumerate(rest, start=2):
+        try:
+            document = json.loads(line)
+            if "sha256" in document:
+                break
+            if "job" in document:
+                job = JobName(_take(document, "job", str), _take(document, "host", str))
+                jobs[job] = record_in(_take(document, "record", str))
+            elif "step" in document:
+                steps[_take(document, "step", str)] = _take(document, "record", str)
+            else:
+                name = ValueName(intern(document["group"]), intern(document["state"]), _take(document, "key", str))
+                values[name] = _take(document, "value", str)
+        except _ERRORS as error:
+            raise _describe_damage(line, number) from error
+        checksum.update(line)
+    else:
+        raise UnusableBackupError("is cut off: its checksum is missing")
+    if line != _format_end(checksum.hexdigest()) or next(rest, None) is not None:
+        raise UnusableBackupError("is damaged: it does not match its checksum")
+    return replace(header, values=values, jobs=jobs, steps=steps)
+
+
+def _list_documents(backup: Backup) -> Iterator[dict[str, Any]]:
+    yield {
+        "format": FORMAT,
+        "version": VERSION,
+        "taken_at": float(backup.taken_at),
+        "cluster": backup.cluster,
+        "is_local": backup.is_local,
+        "highest": backup.highest,
+        "groups": sorted(backup.groups),
+    }
+    for (group, state, key), value in backup.values.items():
+        yield {"group": group, "state": state, "key": key, "value": value}
+    for (agent, host), record in backup.jobs.items():
+        yield {"job": agent, "host": host, "record": text_of(record)}
+    for agent, text in backup.steps.items():
+        yield {"step": agent, "record": text}
+
+
+def _format_end(checksum: str) -> bytes:
+    return f"{_encode({'sha256': checksum})}\n".encode()
+
+
+def _take(document: Mapping[str, Any], name: str, kind: type[T]) -> T:
+    if not isinstance(found := document[name], kind):
+        raise TypeError(f"{name} is no {kind.__name__}")
+    return found
+
+
+def _describe_damage(line: bytes, number: int) -> UnusableBackupError:
+    what = "damaged" if line.endswith(b"\n") else "cut off"
+    return UnusableBackupError(f"is {what} in line {number}")
