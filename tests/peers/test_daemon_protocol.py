@@ -80,6 +80,8 @@ def test__each_message_of_the_daemon_has_the_documented_fields(groups: Groups) -
         assert a.expect("value")["value"] == "5"
         os.kill(groups.etcd(), signal.SIGSTOP)
         a.expect("trouble")
+        if "stale" not in a.fields:
+            a.expect("stale")
         os.kill(groups.etcd(), signal.SIGCONT)
         assert a.expect("trouble") == {"reason": None}
         b.send("hand_over", id=4, to="b")
