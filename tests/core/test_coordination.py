@@ -95,6 +95,12 @@ def running() -> Host:
     return host
 
 
+def test__restore__its_offset_gives_a_running_member_a_higher_token(running: Host) -> None:
+    (grant,) = running.hear(entry(cluster_keys.offset_key("demo"), "1000", 10))
+    assert isinstance(grant, Grant)
+    assert grant.slots == {SLOT: 1000 + CLAIM.create_revision}
+
+
 # The lease
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.operator import CommandRequest
 from quaestor_actors.adapters.machine.user_name import user_name
-from quaestor_actors.cli.asking.backup import list_members
+from quaestor_actors.cli.asking.backup import list_floating, list_members
 from quaestor_actors.cli.asking.backup_etcd import Etcd, find_cluster_etcd, list_daemon_etcds
 from quaestor_actors.cli.asking.hosts import ask_hosts, ask_status, why_not
 from quaestor_actors.cli.drawing.backup import RestorePlan
@@ -111,12 +111,9 @@ def _plan_cluster(backup: Backup, directory: Path, etcd: Etcd | None) -> Restore
     hosts = ask_status(directory)
     members = list_members({name: host for name, host in hosts.items() if host.is_current})
     on_hosts = [name for name, each, floats in members if each.job is not None and not floats]
-    floating = {JobName(name.agent) for name, each, floats in members if each.job is not None and floats}
-    coordinates = etcd is not None and bool(etcd.cluster) and len(hosts) > 1
-    if coordinates:
-        # A floating job may be between two hosts, and a later configuration may bring one back.
-        configured = {name.agent for name, _, _ in members}
-        floating |= {name for name in backup.jobs if not name.host and name.agent not in configured}
+    # A floating job may be between two hosts, where it has a place and no member.
+    services = {each.member for _, each, _ in members if each.job is None}
+    floating = {JobName(member.rpartition("/")[0]) for member in list_floating(hosts) - services}
     restored = {name.agent for name in (*on_hosts, *floating)}
     return RestorePlan(
         jobs=changes.assign_records(backup.jobs, on_hosts),

@@ -41,10 +41,15 @@ def collect_backup(cluster: str | None, group: str | None) -> Backup:
     return replace(backup, cluster=directory.name, jobs={**_collect_jobs(directory), **backup.jobs})
 
 
+def list_floating(hosts: Mapping[str, HostView]) -> set[str]:
+    """Return the floating members that have a place."""
+    views = (host.tree.coordination for host in hosts.values() if host.tree is not None)
+    return {place.member for view in views if view is not None for place in view.places}
+
+
 def list_members(hosts: Mapping[str, HostView]) -> list[tuple[JobName, MemberView, bool]]:
     """Return each member as its host has last reported it: its agent and host, its view, and whether it floats."""
-    trees = {name: host.tree for name, host in hosts.items() if host.tree is not None}
-    floating = {place.member for tree in trees.values() if tree.coordination for place in tree.coordination.places}
+    trees, floating = {name: host.tree for name, host in hosts.items() if host.tree is not None}, list_floating(hosts)
     return [
         (JobName(each.member.rpartition("/")[0], host), each, each.member in floating)
         for host, tree in trees.items()

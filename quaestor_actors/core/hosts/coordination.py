@@ -199,7 +199,7 @@ def _own_claims(state: Coordination, rules: CoordinationRules) -> dict[Slot, int
     for key, entry in state.entries.items():
         slot = cluster_keys.claimed_by(rules.cluster, key)
         if slot is not None and entry.lease == state.term.lease:
-            claims[slot] = entry.create_revision
+            claims[slot] = cluster_keys.to_token(state.entries, rules.cluster, entry.create_revision)
     return claims
 
 
