@@ -135,9 +135,7 @@ class GroupSession:
             store.spec,
             environ={},
             log=logging.getLogger("etcd"),
-            # If an etcd does not answer before the next request is due, another endpoint may. If there is none, a new
-            # connection would only cost time on a busy machine.
-            keep_alive_timeout_s=self.rules.refresh_s if len(store.spec.endpoints) > 1 else self.rules.ttl_s / 2,
+            keep_alive_timeout_s=self._keep_alive_timeout_s,
             readable_key=keys.PREFIX,
         )
         self._states: States | None = None
@@ -145,6 +143,21 @@ class GroupSession:
         self._changes = ChangeQueue(partial(self._performer.begin, loop))
         self.state: Session = session.create(now=boot_clock(), lease=lease)
         self.apply(ClockAdvanced())
+
+    @property
+    def _keep_alive_timeout_s(self) -> float:
+        # If an etcd does not answer before the next request is due, another endpoint may. If there is none, a new
+        # connection would only cost time on a busy machine.
+        return self.rules.refresh_s if len(self.store.spec.endpoints) > 1 else self.rules.ttl_s / 2
+
+    def use(self, store: ChosenStore) -> None:
+        """Take the present settings of this session's etcd. The lease and the terms go on."""
+        before, self.store = self.store, store
+        if store.spec != before.spec:
+            self._log.info("the cluster has changed its settings for etcd, which is at %s", store.name)
+            self._loop.spawn(self._etcd.redirect(store.spec, keep_alive_timeout_s=self._keep_alive_timeout_s))
+        if self._states is not None:
+            self._states.use(store)
 
     def apply(self, event: Event) -> None:
         """Take an event, and do what follows from it."""

@@ -18,9 +18,11 @@ import grpc
 from quaestor_actors.adapters.connections.cookie_identity import HOST_NAME, Identity, identity_from
 from quaestor_actors.adapters.machine.boot_clock import boot_clock
 from quaestor_actors.adapters.records.cookie_file import read_cookie
+from quaestor_actors.adapters.records.store_file import IDENTITY_NAME
 from quaestor_actors.cluster.door import Message
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import OperationError
+from quaestor_actors.files.secret_file import COOKIE, describe_failure, load_secret
 from quaestor_actors.peers.background import in_background
 from quaestor_actors.peers.streams import ForeignCookieError, UnreachableError, Way, Writer
 
@@ -68,6 +70,7 @@ class LinkPlan(NamedTuple):
     port: int
     """0: any free one."""
     cookie_file: str
+    """Or the identity that a launcher has given to this user in place of its cookie."""
 
 
 class Link:
@@ -92,15 +95,15 @@ class Link:
         self._log = logging.getLogger("daemon")
 
     async def open(self) -> str:
-        """Listen, unless that is done, and return the address for others.
+        """Listen, unless that is done with the cookie that the file has now, and return the address for others.
 
         Raises:
             OperationError: the cookie or the port cannot be used.
         """
         async with self._opening:
-            cookie = read_cookie(Path(self.plan.cookie_file), remedy="copy that of the other hosts")
+            cookie = await in_background(self._read_secret)
             if cookie != self._cookie:
-                identity = await in_background(identity_from, self.plan.cookie_file, [self.plan.host])
+                identity = await in_background(self._make_identity, cookie)
                 # Members that have joined before have named the former address.
                 wanted = self.address or join_address(self.plan.host, self.plan.port)
                 await self.close()
@@ -108,6 +111,20 @@ class Link:
                 self.address = await self._listen(identity, wanted)
                 self._cookie = cookie
             return self.address
+
+    def _read_secret(self) -> bytes:
+        path = Path(self.plan.cookie_file)
+        if path.name != IDENTITY_NAME:
+            return read_cookie(path, remedy="copy that of the other hosts")
+        try:
+            return load_secret(path, COOKIE)
+        except OSError as error:
+            raise OperationError(describe_failure(path, error)) from error
+
+    def _make_identity(self, secret: bytes) -> Identity:
+        if Path(self.plan.cookie_file).name == IDENTITY_NAME:
+            return Identity(**json.loads(secret))
+        return identity_from(self.plan.cookie_file, [self.plan.host])
 
     def identify(self, identity: Identity) -> None:
         """Take the certificate for questions to others. That is enough for a process that answers none."""

@@ -41,6 +41,7 @@ from quaestor_actors.peers.fields import (
 from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.own_etcd import OwnEtcd
 from quaestor_actors.peers.parts import Parts
+from quaestor_actors.peers.session_updates import SessionUpdates
 from quaestor_actors.peers.sessions import Sessions
 from quaestor_actors.peers.stores import ChosenStore
 
@@ -60,6 +61,7 @@ class Requests:
         self._etcd = etcd
         self._parts = parts
         self._loop = loop
+        self._updates = SessionUpdates(sessions, parts, loop)
         self._members: dict[int, GroupSession] = {}
         """The session of each connection that has asked to join."""
         self._log = logging.getLogger("daemon")
@@ -168,6 +170,8 @@ class Requests:
         try:
             if request.hosts is not None:
                 request = replace(request, hosts=await in_background(stores.with_this_host, request.hosts))
+            if request.mark:
+                await in_background(stores.fetch_cluster, request)
             store = stores.choose(request)
             here = "localhost" if store.is_own else await in_background(stores.address_here, request, store)
             link = await self._parts.neighbours.link(store, here) if store.cookie_file else None
@@ -189,6 +193,7 @@ class Requests:
     ) -> None:
         session = self._sessions.open(store, request.group)
         session.link = link or session.link
+        self._updates.follow(session, request)
         if store.is_own and (lack := self._etcd.start()):
             raise UnusableMessageError(lack)
         in_cluster = stores.host_in_cluster(request.mark)

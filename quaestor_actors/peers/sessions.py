@@ -6,6 +6,7 @@ import json
 import logging
 import zlib
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -100,12 +101,15 @@ class Sessions:
         self._unused_since.pop(store, None)
         if store not in self._sessions:
             self._sessions[store] = self._begin(store)
-        # The list of hosts may be another one.
-        self._sessions[store].store = store
+        self._sessions[store].use(store)
         return self._sessions[store]
 
     def _begin(self, store: ChosenStore) -> GroupSession:
-        key = f"{store.name} {store.spec.user or ''} {store.spec.lease_ttl_s:g}"
+        key = _name_lease(store)
+        # Version 0.2.0 named the lease in a cluster's etcd like any other.
+        previous = replace(store, cluster=None)
+        if key not in self._leases and all(_name_lease(each.store) != _name_lease(previous) for each in self):
+            self._leases[key] = self._leases.pop(_name_lease(previous), 0)
 
         def save_lease(lease: int) -> None:
             self._leases = (
@@ -154,6 +158,12 @@ class Sessions:
         """
         for session in self:
             await session.close(is_over=is_over)
+
+
+def _name_lease(store: ChosenStore) -> str:
+    """Return the name under which the lease of a session is saved."""
+    etcd = store.cluster or f"{store.name} {store.spec.user or ''}"
+    return f"{etcd} {store.spec.lease_ttl_s:g}"
 
 
 def _has_members(session: GroupSession) -> bool:

@@ -64,6 +64,7 @@ class States:
         """
         # A connection of its own, so that a large state never delays the lease.
         self._etcd = EtcdStore(store.spec, environ={}, log=logging.getLogger("etcd"), readable_key=keys.PREFIX)
+        self._loop = loop
         self._store = store
         self._session = session
         self._trouble = trouble
@@ -75,6 +76,12 @@ class States:
         """By connection and the number that the member has given: the task of a write, and its present slot, if any."""
         self.changed: Counter[str] = Counter()
         """How often members here have changed the states of each group."""
+
+    def use(self, store: ChosenStore) -> None:
+        """Take the present settings of the etcd."""
+        before, self._store = self._store, store
+        if store.spec != before.spec:
+            self._loop.spawn(self._etcd.redirect(store.spec))
 
     async def close(self) -> None:
         """Close the connection to etcd."""

@@ -2,35 +2,54 @@
 
 from __future__ import annotations
 
+import logging
 import socket
+import threading
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from ipaddress import ip_address
 from pathlib import Path
 
-from quaestor_actors.adapters.records import store_file
+from quaestor_actors.adapters.records import store_access, store_file
 from quaestor_actors.adapters.records.store_file import ClusterHost, ClusterStores
 from quaestor_actors.core.location import UNIX_SCHEME, Location, join_address
 from quaestor_actors.core.peers.joining import Address, Hosts, JoinRequest, UnusableMessageError
 from quaestor_actors.core.spec import StoreSpec
+from quaestor_actors.errors import OperationError
 from quaestor_actors.peers import own_etcd
 
+_COPYING = threading.Lock()
+"""Members join at the same time, each on a thread."""
 
-@dataclass(frozen=True, slots=True)
+
+@dataclass(frozen=True, slots=True, eq=False)
 class ChosenStore:
-    """An etcd."""
+    """An etcd. Equal ones share a session."""
 
     spec: StoreSpec
     is_own: bool
     """The daemon itself keeps it, for this machine alone."""
     this: Address | None = None
     """The address of this host among those that keep it together; None: they do not."""
-    hosts: Hosts | None = field(default=None, compare=False)
-    cookie_file: str = field(default="", compare=False)
+    hosts: Hosts | None = None
+    cookie_file: str = ""
     """The secret with which hosts send each other messages; empty: they do not."""
-    is_managed: bool = field(default=False, compare=False)
+    is_managed: bool = False
     """The cluster of its members has started it, in such a way that it loses no data."""
+    cluster: Path | None = None
+    """The runtime directory of the cluster that names it; None: no cluster does."""
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, ChosenStore) and self._identity == other._identity
+
+    def __hash__(self) -> int:
+        return hash(self._identity)
+
+    @property
+    def _identity(self) -> tuple[object, ...]:
+        # The etcd of a cluster stays the same, whatever its addresses and credentials become.
+        return (self.cluster, self.spec.lease_ttl_s) if self.cluster else (self.spec, self.is_own, self.this)
 
     def is_shared_with(self, other: ChosenStore) -> bool:
         """Return whether members of one group may use both: they are the same etcd, as far as that is known."""
@@ -90,7 +109,29 @@ def choose(request: JoinRequest) -> ChosenStore:
         is_own=False,
         cookie_file=request.cookie_file or ("" if host is None else host.cookie_file),
         is_managed=cluster is not None and request.store is None and cluster.keeps_etcd,
+        cluster=_find_directory(request.mark) if request.store is None else None,
     )
+
+
+def fetch_cluster(request: JoinRequest) -> None:
+    """Update the copy of the files of a member's cluster, if that belongs to another user.
+
+    This may wait for the launcher, so the event loop must not call it.
+
+    Raises:
+        UnusableMessageError: the member needs the cluster's etcd, and there is not even an earlier copy.
+    """
+    directory = _find_directory(request.mark)
+    if directory is None or not _is_of_other_user(directory):
+        return
+    try:
+        with _COPYING:
+            store_access.update_copy(directory)
+    except OperationError as error:
+        if request.store is None and request.hosts is None and _cluster_if_readable(request.mark) is None:
+            raise _explain_unknown_etcd(f"this user cannot read {directory}, and {error}") from error
+        # Members run on while their launcher is down.
+        logging.getLogger("daemon").debug("the copy of %s stays as it is: %s", directory, error)
 
 
 def spec_of_hosts(this: Address) -> StoreSpec:
@@ -185,10 +226,7 @@ def _of_cluster(mark: str) -> StoreSpec | None:
     try:
         cluster = _cluster_of(mark)
     except OSError as error:
-        raise UnusableMessageError(
-            f"the etcd of this service's cluster is unknown ({error.filename}: {error.strerror}): name it in `etcd`, "
-            "or in QUAESTOR_ETCD"
-        ) from error
+        raise _explain_unknown_etcd(f"{error.filename}: {error.strerror}") from error
     if cluster is None:
         return None
     if not cluster.stores and cluster.has_other_hosts:
@@ -197,6 +235,12 @@ def _of_cluster(mark: str) -> StoreSpec | None:
             "KeyValueStore agent to its configuration, or name an etcd in `etcd`"
         )
     return next(iter(cluster.stores), None)
+
+
+def _explain_unknown_etcd(reason: str) -> UnusableMessageError:
+    return UnusableMessageError(
+        f"the etcd of this service's cluster is unknown ({reason}): name it in `etcd`, or in QUAESTOR_ETCD"
+    )
 
 
 def _cluster_if_readable(mark: str) -> ClusterStores | None:
@@ -213,8 +257,28 @@ def _cluster_of(mark: str) -> ClusterStores | None:
     Raises:
         OSError: its file cannot be read, for example because it belongs to another user.
     """
+    if (directory := _find_directory(mark)) is None:
+        return None
+    try:
+        return store_file.read(directory)
+    except PermissionError:
+        if copy := store_file.read(store_access.locate_copy(directory), cookie_name=store_file.IDENTITY_NAME):
+            return copy
+        raise
+
+
+def _find_directory(mark: str) -> Path | None:
+    """Return the runtime directory of the cluster in a member's mark."""
     path, found, _ = mark.partition("/agents/")
-    return store_file.read(Path(path)) if found else None
+    return Path(path) if found else None
+
+
+def _is_of_other_user(directory: Path) -> bool:
+    try:
+        store_file.read(directory)
+    except OSError as error:
+        return isinstance(error, PermissionError)
+    return False
 
 
 def address_here(request: JoinRequest, store: ChosenStore) -> str:

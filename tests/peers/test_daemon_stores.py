@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from support.certificates import Authority
 from support.etcd import run_etcd
-from support.groups import Groups
+from support.groups import Groups, run_groups
 from support.peer_hosts import PeerHosts
 from support.waiting import wait_until
 
 from quaestor_actors.adapters.records import store_file
+from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME, write_atomically
 from quaestor_actors.cluster import Cluster, ClusterError
+from quaestor_actors.cluster.membership import Membership
+from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec, HostSpec
 
 
@@ -55,6 +61,80 @@ def test__the_clusters_etcd_may_have_shared_states_if_the_cluster_has_started_it
             else:
                 with pytest.raises(ClusterError, match="may lose data"):
                     cluster.state("stock")
+
+
+@pytest.mark.long
+def test__the_cluster_switches_its_etcd_to_tls__the_leader_goes_on_in_it(
+    groups: Groups, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    authority = Authority(tmp_path)
+    certificate, key = authority.issue("127.0.0.1")
+    with run_etcd(tmp_path) as etcd:
+        agent = AgentSpec(agent_type=KEY_VALUE_STORE)
+        spec = ClusterSpec(name="c", agents=(agent,), stores=(etcd.spec(),))
+        monkeypatch.setenv("QUAESTOR_MEMBER", mark_of_member(tmp_path / "cluster", spec))
+        with Cluster("shop", "a", lease_s=60) as cluster:
+            stock = cluster.state("stock")
+            stock["apple"] = 5
+            before = wait_until(lambda: groups.group()["leader"], what="a leader")
+            node = etcd.nodes[0]
+            node.kill()
+            node.plan = replace(node.plan, scheme="https", flags=("--cert-file", certificate, "--key-file", key))
+            node.start()
+            store = etcd.spec(use_tls=True, tls=ClientTls(ca_certificate_file=authority.root_file))
+            (tmp_path / "cluster" / store_file.NAME).write_bytes(store_file.text_of(replace(spec, stores=(store,)), {}))
+            wait_until(lambda: (groups.show() or {})["stores"][0]["tls"], what="the change in the daemon")
+            with Cluster("shop", "b", lease_s=60) as other:
+                other.state("stock")["pear"] = 1
+            wait_until(lambda: dict(stock) == {"apple": 5, "pear": 1}, what="the change at the first member")
+            assert (groups.group()["leader"], len((groups.show() or {})["stores"])) == (before, 1)
+
+
+@pytest.mark.long
+def test__the_cluster_gets_another_cookie__messages_work_with_that_one(groups: Groups, tmp_path: Path) -> None:
+    hosts = tuple(HostSpec(name=f"a{number}", address=f"127.0.0.{number}") for number in (1, 2))
+    with run_etcd(tmp_path) as etcd, run_groups(tmp_path / "other") as others:
+        members = []
+        for host, daemon in zip(hosts, (groups, others), strict=True):
+            spec = ClusterSpec(name="c", hosts=hosts, host=host.name, stores=(etcd.spec(),))
+            mark = mark_of_member(tmp_path / host.name, spec)
+            write_atomically(tmp_path / host.name / COOKIE_COPY_NAME, host.name * 16)
+            wish = {"group": "shop", "identifier": host.name, "member": mark}
+            members.append(Membership(wish, folder=str(daemon.folder)))
+        sender, receiver = members
+        received: list[object] = []
+        receiver.take_messages(received.append)
+
+        def is_delivered() -> bool:
+            sender.post({"tell": {"to": "a2", "body": "1"}})
+            return bool(received)
+
+        try:
+            wait_until(lambda: all(len(each.view.peers) == 2 for each in members), what="both members")
+            write_atomically(tmp_path / "a2" / COOKIE_COPY_NAME, "a1" * 16)
+            wait_until(is_delivered, what="a message")
+        finally:
+            for each in members:
+                each.leave(5, 0)
+
+
+def test__a_daemon_of_0_2_0_has_saved_the_lease_in_a_clusters_etcd__the_next_goes_on_with_it(
+    groups: Groups, tmp_path: Path
+) -> None:
+    with run_etcd(tmp_path) as etcd:
+        lease = int(etcd.ctl("lease", "grant", "60").split()[1], 16)
+        groups.folder.mkdir(mode=0o700)
+        (groups.folder / "leases.json").write_text(json.dumps({f"{etcd.nodes[0].address}  60": lease}))
+        groups.start_daemon()
+        mark = mark_of_member(tmp_path / "cluster", ClusterSpec(name="c", stores=(etcd.spec(),)))
+        groups.join("shop", member=mark, lease_s=60)
+        assert etcd.ctl("lease", "list").split()[1] == "1"
+
+
+def test__the_daemons_own_etcd__shows_its_space(groups: Groups) -> None:
+    groups.start("shop", "a")
+    space = wait_until(lambda: (groups.show() or {})["stores"][0]["space"], what="the space")
+    assert 0 < space["used_bytes"] <= space["size_bytes"] < space["quota_bytes"]
 
 
 def test__a_cluster_of_several_hosts_has_no_etcd__its_members_are_refused(groups: Groups, tmp_path: Path) -> None:

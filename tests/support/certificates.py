@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
 from itertools import count
 from pathlib import Path
 
@@ -74,7 +75,7 @@ class Authority:
         key = key or ec.generate_private_key(ec.SECP256R1())
         certificate = (
             self._dated(_name(host_name), key, valid_for)
-            .add_extension(x509.SubjectAlternativeName([x509.DNSName(host_name)]), critical=False)
+            .add_extension(x509.SubjectAlternativeName([_alternative_name(host_name)]), critical=False)
             .sign(self._key, hashes.SHA256())
         )
         file_name = file_name or str(next(self._numbers))
@@ -119,6 +120,13 @@ def private_pem(key: PrivateKey, *, password: bytes | None = None) -> bytes:
     """Return a private key in PEM form, encrypted if there is a password."""
     encryption = serialization.BestAvailableEncryption(password) if password else serialization.NoEncryption()
     return key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption)
+
+
+def _alternative_name(host_name: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ip_address(host_name))
+    except ValueError:
+        return x509.DNSName(host_name)
 
 
 def _name(common_name: str) -> x509.Name:

@@ -299,6 +299,16 @@ class EtcdStore:
         if connection is not None:
             await connection.close(f"the connection to {connection.address} was closed")
 
+    async def redirect(self, spec: StoreSpec, *, keep_alive_timeout_s: float | None = None) -> None:
+        """Use other endpoints or credentials from now on. Calls under way and watches fail, as after an outage."""
+        self._spec = spec
+        self._addresses = tuple(join_address(host, port) for host, port in spec.endpoints)
+        self._keep_alive_timeout_s = keep_alive_timeout_s or self._timeout_s
+        self._turn, self._is_sound = 0, False
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            await connection.close(f"the settings for {connection.address} have changed")
+
     async def data_loss(self) -> str:
         """Return why this etcd may lose data, with the remedy; empty: it does not, as far as its servers tell."""
         if not self._is_sound:

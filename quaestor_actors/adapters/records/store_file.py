@@ -15,6 +15,8 @@ from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import ClusterSpec, StoreSpec
 
 NAME = "stores.json"
+IDENTITY_NAME = "groups.identity"
+"""In the copy that another user gets, a certificate with its key takes the place of the cookie."""
 
 
 class ClusterHost(NamedTuple):
@@ -23,6 +25,7 @@ class ClusterHost(NamedTuple):
     name: str
     address: str
     cookie_file: str
+    """The cookie, or the identity that takes its place."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,21 +64,29 @@ def text_of(spec: ClusterSpec, environ: Mapping[str, str]) -> bytes:
     return json.dumps(document).encode()
 
 
-def read(directory: Path) -> ClusterStores | None:
+def read(directory: Path, *, cookie_name: str = COOKIE_COPY_NAME) -> ClusterStores | None:
     """Return what the file in a cluster's runtime directory says; None: there is none, or it is of another version.
+
+    Args:
+        directory: the runtime directory, or a copy of its files. Relative paths begin there.
+        cookie_name: the name of the file for messages between hosts.
 
     Raises:
         OSError: it cannot be read, for example because the directory belongs to another user.
     """
+
+    def locate(path: str | None) -> str | None:
+        return None if path is None else str(directory / path)
+
     try:
         document = json.loads((directory / NAME).read_text(encoding="utf-8"))
         stores = tuple(
             StoreSpec(
                 endpoints=tuple((str(host), int(port)) for host, port in each["endpoints"]),
                 use_tls=bool(each["use_tls"]),
-                tls=ClientTls(**each["tls"]),
+                tls=ClientTls(**{name: locate(path) for name, path in each["tls"].items()}),
                 user=each["user"],
-                password_file=each["password_file"],
+                password_file=locate(each["password_file"]),
             )
             for each in document["stores"]
         )
@@ -86,7 +97,7 @@ def read(directory: Path) -> ClusterStores | None:
             has_other_hosts=bool(document["has_other_hosts"]),
             keeps_etcd=bool(document.get("keeps_etcd")),
             services=services,
-            host=None if own is None else ClusterHost(str(own[0]), str(own[1]), str(directory / COOKIE_COPY_NAME)),
+            host=None if own is None else ClusterHost(str(own[0]), str(own[1]), str(directory / cookie_name)),
         )
     except (FileNotFoundError, NotADirectoryError, ValueError, KeyError, TypeError, AttributeError):
         return None

@@ -58,6 +58,7 @@ from quaestor_actors.system.guardian.changes import Changes, Wish
 from quaestor_actors.system.guardian.command_door import CommandDoor
 from quaestor_actors.system.guardian.configuration_source import Source
 from quaestor_actors.system.guardian.deploys import DeployOutputs, Deploys
+from quaestor_actors.system.guardian.etcd_access import EtcdAccess
 from quaestor_actors.system.guardian.leftover_members import end_members, members_in, unconfigured_members
 from quaestor_actors.system.guardian.listening_ports import check_ports
 from quaestor_actors.system.guardian.member_limits import MemberLimits
@@ -164,6 +165,7 @@ class Guardian:
         self._admin_record = AdminRecord(self._directory)
         self._limits = MemberLimits(self._agents_directory, self._say)
         self._door = door or CommandDoor()
+        self._etcd_access = EtcdAccess(self._directory, self._environ, self._say)
 
     @property
     def _spec(self) -> ClusterSpec:
@@ -206,12 +208,14 @@ class Guardian:
         finally:
             self._deploys.stop()
             self._door.close()
+            self._etcd_access.close()
             lock.release()
 
     def _prepare(self) -> None:
         makes_cookie = self._endpoint.makes_cookie
         cookie = self._endpoint.cookie(self._directory)
         self._environ.pop(COOKIE_VARIABLE, None)
+        self._etcd_access.cookie = cookie
         if makes_cookie:
             self._files.add(COOKIE_NAME, cookie, is_damaged=is_torn)
         if self._endpoint.peers:
@@ -325,13 +329,14 @@ class Guardian:
         self._root_watch = root_watch
         watches = {"root actor": root_watch, "actor system": AdminWatch(tree)}
         while (trouble := first_trouble(watches)) is None:
-            fds = (signals.fd, *tree.fds, *self._deploys.fds, *self._door.fds)
+            fds = (signals.fd, *tree.fds, *self._deploys.fds, *self._door.fds, *self._etcd_access.fds)
             match tree.connection.receive(self._patience_s(), watch_fds=fds):
                 case ReadyFds(fds=ready):
                     if ended := tree.ended(ready):
                         self._report_loss("ended unexpectedly", what=ended)
                         return TreeEnd.LOST
                     self._door.take(ready)
+                    self._etcd_access.take(ready)
                     self._deploys.use_readings()
                     self._handle_signals(signals.read(), tree)
                 case Ready(pid=pid):
@@ -402,6 +407,7 @@ class Guardian:
         scale_notes.keep(self._deploys.spec, self._deploys.changes.change, self._files)
         self._files.add(store_file.NAME, store_file.text_of(spec, self._environ))
         agents = (*self._deploys.removed, *spec.agents)
+        self._etcd_access.configure(spec, agents)
         self._files.add(stop_notes.NAME, stop_notes.text_of(agents, shutdown_deadline_s=spec.shutdown_deadline_s))
 
     # Time
@@ -415,6 +421,7 @@ class Guardian:
     def _tick(self) -> None:
         self._files.keep()
         self._door.keep()
+        self._etcd_access.keep()
         self._deploys.changes.write_rest()
         if self._log is not None:
             self._log.keep()

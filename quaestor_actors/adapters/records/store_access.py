@@ -1,0 +1,93 @@
+"""How the peers daemon of an agent's `user` learns of its cluster's etcd: it cannot enter the runtime directory.
+
+It asks the launcher at an abstract Unix socket, and gets files for a directory of its own: `stores.json`, the files
+that this names, and a certificate for messages between hosts. It never gets the cookie.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import socket
+from collections.abc import Mapping
+from pathlib import Path
+
+from quaestor_actors import system_calls
+from quaestor_actors.adapters.records.runtime_directory import write_atomically
+from quaestor_actors.errors import OperationError
+
+TIMEOUT_S = 10.0
+_BYTES_AS_TEXT = "latin-1"
+
+
+def derive_address(directory: Path) -> str:
+    """Return the address at which the launcher of a runtime directory listens."""
+    return f"\0quaestor-etcd-{_digest(directory)}"
+
+
+def locate_copy(directory: Path) -> Path:
+    """Return where the peers daemon keeps the files of a cluster, below its working directory."""
+    return Path(f"cluster-{_digest(directory)}").absolute()
+
+
+def _digest(directory: Path) -> str:
+    return hashlib.sha256(os.fsencode(directory.absolute())).hexdigest()[:16]
+
+
+def send_answer(connection: socket.socket, files: Mapping[str, bytes], *, refusal: str = "") -> None:
+    """Send files by name, or why there are none. They travel in a file in memory, so that the sender never waits.
+
+    Raises:
+        OSError: the other side has gone.
+    """
+    texts = {name: content.decode(_BYTES_AS_TEXT) for name, content in files.items()}
+    with os.fdopen(system_calls.memfd_create("quaestor-etcd"), "w+b") as file:
+        file.write(json.dumps({"files": texts, "refusal": refusal}).encode())
+        file.seek(0)
+        socket.send_fds(connection, [b"\n"], [file.fileno()])
+
+
+def update_copy(directory: Path) -> None:
+    """Ask the launcher of a runtime directory for its files, and write those that have changed.
+
+    Raises:
+        OperationError: it does not answer or refuses, or the files cannot be written.
+    """
+    try:
+        answer = json.loads(_ask(directory))
+    except OSError as error:
+        raise OperationError(f"its launcher does not answer: {error.strerror or error}") from error
+    if answer["refusal"]:
+        raise OperationError(answer["refusal"])
+    copy = locate_copy(directory)
+    try:
+        copy.mkdir(mode=0o700, exist_ok=True)
+        for name, text in answer["files"].items():
+            path, content = copy / name, text.encode(_BYTES_AS_TEXT)
+            if not path.exists() or path.read_bytes() != content:
+                write_atomically(path, content)
+        for path in copy.iterdir():
+            if path.name not in answer["files"]:
+                path.unlink()
+    except OSError as error:
+        raise OperationError(f"cannot write {copy}: {error.strerror}") from error
+
+
+def _ask(directory: Path) -> bytes:
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(TIMEOUT_S)
+        connection.connect(derive_address(directory))
+        # Anyone may take an abstract address, and only root starts members as other users.
+        if (uid := read_peer_uid(connection)) != 0:
+            raise OperationError(f"a process of uid {uid} answers in place of its launcher")
+        _, descriptors, _, _ = socket.recv_fds(connection, 1, 1)
+    if not descriptors:
+        raise OperationError("its launcher has closed the connection")
+    with os.fdopen(descriptors[0], "rb") as file:
+        return file.read()
+
+
+def read_peer_uid(connection: socket.socket) -> int:
+    """Return the user of the process at the other end; see SO_PEERCRED in unix(7)."""
+    return memoryview(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)).cast("I")[1]
