@@ -9,6 +9,7 @@ from quaestor_actors.adapters.etcd.store_thread import Spawner
 from quaestor_actors.peers.connection import Connection
 from quaestor_actors.peers.records import Records
 from quaestor_actors.peers.sessions import Sessions
+from quaestor_actors.peers.spaces import Spaces
 from quaestor_actors.peers.stores import ChosenStore
 
 if TYPE_CHECKING:
@@ -28,6 +29,7 @@ class Parts:
         self._connections = connections
         self._records = records
         self._loop = loop
+        self.spaces = Spaces(sessions, loop)
         self._messages: Messages | None = None
         self._neighbours: Neighbours | None = None
         self._host_watch: HostWatch | None = None
@@ -53,7 +55,8 @@ class Parts:
         return self._neighbours
 
     def look(self) -> None:
-        """Look whether other hosts are there. The daemon calls this every second."""
+        """Look whether other hosts are there, and etcds have space. The daemon calls this every second."""
+        self.spaces.update()
         if self._host_watch is not None:
             self._host_watch.look()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator
+from dataclasses import asdict
 from typing import Any
 
 from quaestor_actors.adapters.machine.boot_clock import boot_clock
@@ -72,6 +73,7 @@ def _store(session: GroupSession, parts: Parts) -> dict[str, Any]:
         "endpoints": [] if session.store.is_kept else [join_address(*each) for each in spec.endpoints],
         "hosts": parts.hosts_of(session.store, is_serving=not session.trouble),
         "tls": _tls(spec),
+        "space": None if (space := parts.spaces.get(session.store)) is None else asdict(space),
         "user": spec.user,
         "password_file": spec.password_file,
         "offset": state.offset,

@@ -180,7 +180,7 @@ def failure(code: grpc.StatusCode, details: str) -> grpc.aio.AioRpcError:
             Code.RESOURCE_EXHAUSTED,
             "etcdserver: mvcc: database space exceeded",
             StoreFullError,
-            "a:1 refuses all changes, because its database is full: compact and defragment it, then run `etcdctl alarm",
+            "a:1 refuses all changes, because its database is full: delete data, or raise its --quota-backend-bytes",
             False,
         ),
         *(

@@ -167,7 +167,7 @@ def test__full_etcd__is_an_error_with_the_remedy(groups: Groups, etcd: EtcdClust
 
     with Cluster("shop", "a", etcd=etcd.nodes[0].address) as cluster:
         stock = cluster.state("stock", unsafe=True)
-        with pytest.raises(StoreUnavailableError, match=r"database is full: compact .* alarm disarm`; "):
+        with pytest.raises(StoreUnavailableError, match=r"database is full: delete data.*; "):
             fill(stock)
         with pytest.raises(StoreUnavailableError, match="nothing was written"):
             stock["apple"] = 1

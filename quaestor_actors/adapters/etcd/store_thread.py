@@ -82,6 +82,14 @@ class StoreThread:
         """Begin to perform a request; its answers go to `on_event`."""
         self._loop.post(lambda: self._performer.begin(self._loop, request))
 
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Run other work with gRPC until `stop`: a process can use gRPC on only one loop."""
+
+        def begin() -> None:
+            self._loop.spawn(work())
+
+        self._loop.post(begin)
+
     def stop(self) -> None:
         """Close the stores and end the thread, without waiting for requests. A second call does nothing."""
         if self._loop.is_running:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Any
 
 from quaestor_actors.cli.drawing.text import age, moment
+from quaestor_actors.core.etcd.space import Space, describe_shortage, parse_space
 from quaestor_actors.core.peers.host_watch import HostState, majority_of, names
 
 
@@ -37,6 +38,8 @@ class StoreView:
     """Those that keep it together, this one first; none: it is another etcd."""
     waiting: tuple[tuple[str, int], ...] = ()
     """The members here that have not joined yet, as `GROUP/MEMBER`, each with its pid."""
+    space: Space | None = None
+    """Its database on this host; None: unknown, or the daemon does not keep it."""
 
     @property
     def is_current(self) -> bool:
@@ -66,6 +69,7 @@ def store_of(document: Mapping[str, Any]) -> StoreView:
             for each in document.get("hosts", ())
         ),
         waiting=tuple((f"{each['group']}/{each['identifier']}", each["pid"]) for each in document.get("waiting", ())),
+        space=parse_space(document.get("space")),
     )
 
 
@@ -77,6 +81,8 @@ def store_lines(stores: Iterable[StoreView], now: float) -> tuple[str, ...]:
             lines.append(f"etcd ({store.name}) {trouble_text(store)}")
         elif store.lost:
             lines.append(_loss_text(store, now))
+        if store.space is not None and (shortage := describe_shortage(store.space, is_kept=True)) is not None:
+            lines.append(f"{store.name}: {'; '.join(shortage)}")
         if store.waiting:
             members = ", ".join(f"{name} (pid {pid})" for name, pid in store.waiting)
             lines.append(f"not joined yet: {members}")
@@ -136,4 +142,5 @@ def store_document(store: StoreView) -> dict[str, Any]:
             for each in store.hosts
         ],
         "waiting": [{"member": name, "pid": pid} for name, pid in store.waiting],
+        "space": None if store.space is None else asdict(store.space),
     }

@@ -15,12 +15,16 @@ import psutil
 from quaestor_actors.adapters.members import limit_rights, processes
 from quaestor_actors.adapters.records import alert_file, runtime_directory
 from quaestor_actors.cli.findings.etcd import of_endpoints
+from quaestor_actors.cli.findings.etcd_risks import describe_open, find_risks
 from quaestor_actors.core.agent.known_programs import describe_risk
 from quaestor_actors.core.environment import COOKIE_VARIABLE
+from quaestor_actors.core.etcd.agent import find_etcd_agent
+from quaestor_actors.core.etcd.exposure import find_open_addresses
+from quaestor_actors.core.etcd.space import derive_rules
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.operator.certificates import certificates_of
 from quaestor_actors.core.operator.diagnosis import Finding, Severity, of_certificate, of_descriptors
-from quaestor_actors.core.spec import KEY_VALUE_STORE, ClusterSpec
+from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import OperationError
 from quaestor_actors.files.certificate_times import validity_of
 from quaestor_actors.files.secret_file import (
@@ -50,12 +54,7 @@ def of_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
     yield from _of_receivers(spec, directory)
     yield from _of_limits(spec, directory)
     yield from _of_successors(spec)
-    is_running = runtime_directory.is_running(directory)
-    runs_etcd = any(agent.agent_type == KEY_VALUE_STORE and agent.executable for agent in spec.agents)
-    for store in spec.stores:
-        # An etcd that the cluster itself runs starts with the cluster.
-        if is_running or not runs_etcd:
-            yield from of_endpoints(store.endpoints, store.tls if store.use_tls else None)
+    yield from _of_etcds(spec, directory)
     members = sum(len(agent.members) for agent in (*spec.agents, *spec.static_agents))
     launcher = runtime_directory.launcher_of(directory)
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -65,6 +64,18 @@ def of_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
         where = f"launcher pid {launcher}"
     if most != resource.RLIM_INFINITY and (found := of_descriptors(most, members=members, where=where)) is not None:
         yield found
+
+
+def _of_etcds(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+    configured = find_open_addresses(spec, os.environ)
+    agent = find_etcd_agent(spec)
+    # An etcd that the cluster itself runs starts with the cluster.
+    if agent is not None and agent.executable and not runtime_directory.is_running(directory):
+        yield from describe_open(configured)
+        return
+    for store in spec.stores:
+        yield from of_endpoints(store.endpoints, store.tls if store.use_tls else None)
+        yield from find_risks(store, derive_rules(spec), configured=configured)
 
 
 def _of_successors(spec: ClusterSpec) -> Iterator[Finding]:

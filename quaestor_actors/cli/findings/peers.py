@@ -11,10 +11,12 @@ from quaestor_actors.cli.asking.peers import ask_shown, folder
 from quaestor_actors.cli.drawing.peers import FOLLOWS, LEADS, UNKNOWN, GroupView, groups_of, has_elections
 from quaestor_actors.cli.drawing.peers_etcd import StoreView, store_of
 from quaestor_actors.cli.findings.etcd import of_endpoints
+from quaestor_actors.cli.findings.etcd_risks import describe_space, find_risks
 from quaestor_actors.cli.server_options import parsed_address
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.operator.diagnosis import Finding, Severity
 from quaestor_actors.core.peers.host_watch import majority_of, names
+from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.files.running_code import Installation
 
@@ -118,7 +120,9 @@ def _of_store(shown: Mapping[str, Any]) -> Iterator[Finding]:
                 client_certificate=files["cert"],
                 client_private_key_file=files["key"],
             )
-        yield from of_endpoints([parsed_address(each) for each in shown["endpoints"]], tls)
+        endpoints = tuple(parsed_address(each) for each in shown["endpoints"])
+        yield from of_endpoints(endpoints, tls)
+        yield from find_risks(StoreSpec(endpoints=endpoints, use_tls=tls is not None, tls=tls or ClientTls()), None)
 
 
 def of_own_etcd(store: StoreView) -> Iterator[Finding]:
@@ -138,6 +142,7 @@ def of_own_etcd(store: StoreView) -> Iterator[Finding]:
             where=store.name,
             remedy="start a service there, or name another host instead, in `hosts` of all services",
         )
+    yield from describe_space(store.space, is_kept=True, where=store.name)
     if count and count % 2 == 0:
         yield Finding(
             check="etcd",

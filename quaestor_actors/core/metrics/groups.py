@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from quaestor_actors.core.etcd.space import METRICS, describe_shortage, parse_space
 from quaestor_actors.core.metrics.exposition import Family, Labels, MetricType, Sample
 
 OWN_ETCD = "own"
@@ -65,6 +66,7 @@ def group_families(shown: Mapping[str, Any]) -> Iterator[Family]:
         "Whether an etcd of groups answers: 1 or 0.",
         [(_of_store(store), store["trouble"] is None) for store in stores],
     )
+    yield from _space_families(stores)
     yield _family(
         "quaestor_peer_host_answers",
         "Whether another host that keeps an etcd together with this one answers: 1 or 0.",
@@ -74,6 +76,17 @@ def group_families(shown: Mapping[str, Any]) -> Iterator[Family]:
             for host in _hosts(store)
             if not host["is_here"] and host["state"] is not None
         ],
+    )
+
+
+def _space_families(stores: list[Mapping[str, Any]]) -> Iterator[Family]:
+    spaces = [(_of_store(store), space) for store in stores if (space := parse_space(store.get("space")))]
+    for field, text in METRICS.items():
+        yield _family(f"quaestor_peer_etcd_{field}", text, [(labels, getattr(each, field)) for labels, each in spaces])
+    yield _family(
+        "quaestor_peer_etcd_space_low",
+        "Whether the database of the groups' etcd is full, or nearly: 1 or 0.",
+        [(labels, describe_shortage(each, is_kept=True) is not None) for labels, each in spaces],
     )
 
 

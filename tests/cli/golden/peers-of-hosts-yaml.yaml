@@ -53,6 +53,7 @@ etcds:
     state: lost
     since: '1970-01-12T13:43:30.000+00:00'
   waiting: []
+  space: null
 - etcd: the peers daemon's own at 10.0.0.1:7171
   trouble: the first start needs all hosts at once, and 10.0.0.4:7171 does not answer
   lease_s: 5.0
@@ -69,3 +70,4 @@ etcds:
   waiting:
   - member: jobs/j1
     pid: 4124
+  space: null

@@ -135,9 +135,11 @@ etcds:
   lease_left_s: 4.2
   hosts: []
   waiting: []
+  space: null
 - etcd: the peers daemon's own
   trouble: 'no connection: Connection refused'
   lease_s: 5.0
   lease_left_s: null
   hosts: []
   waiting: []
+  space: null

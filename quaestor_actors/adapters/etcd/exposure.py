@@ -1,0 +1,111 @@
+"""Finds the addresses beyond loopback at which a running etcd answers a client without a certificate or a login."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+from collections.abc import Mapping
+from dataclasses import replace
+from ipaddress import ip_address
+from typing import Any
+
+import grpc
+
+from quaestor_actors.adapters.etcd.connection import EtcdConnection, login, open_channel
+from quaestor_actors.adapters.etcd.pages import fetch_page
+from quaestor_actors.adapters.etcd.stubs import etcdrpc
+from quaestor_actors.adapters.machine.tcp_sockets import listeners
+from quaestor_actors.core.etcd.exposure import Url, parse_url
+from quaestor_actors.core.location import ClientTls, is_loopback, join_address
+from quaestor_actors.core.spec import StoreSpec
+from quaestor_actors.core.store import StoreError
+from quaestor_actors.serving.ports import addresses_of
+
+TIMEOUT_S = 2.0
+
+
+async def probe_open_addresses(spec: StoreSpec, environ: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the open ones among the endpoints of an etcd, and among the addresses that its members advertise.
+
+    Args:
+        spec: the etcd.
+        environ: has the user and the password of a store that names none.
+    """
+    clients = {Url(host, port, spec.use_tls) for host, port in spec.endpoints}
+    peers: set[Url] = set()
+    asked = tuple(clients)
+    lists = await asyncio.gather(*(_list_members(spec, each.address, environ) for each in asked))
+    for endpoint, answer in zip(asked, lists, strict=True):
+        for member in () if answer is None else answer.members:
+            # A server may listen on all addresses, and advertise only loopback.
+            host = endpoint.host if answer.header.member_id == member.ID else None
+            clients.update(_parse_urls(member.clientURLs, host))
+            peers.update(_parse_urls(member.peerURLs, host))
+    found = await asyncio.gather(*(_probe_client_port(spec, url) for url in clients), *map(_probe_peer_port, peers))
+    return tuple(sorted(set(filter(None, found))))
+
+
+async def _list_members(spec: StoreSpec, address: str, environ: Mapping[str, str]) -> Any:
+    return await _ask(spec, address, environ, lambda each: each.cluster.MemberList, etcdrpc.MemberListRequest())
+
+
+def _parse_urls(texts: list[str], host: str | None) -> list[Url]:
+    """Return the URLs of a member. Those that mean its own machine get its host, or are left out without one."""
+    urls = [url for url in map(parse_url, texts) if url is not None]
+    own = [url for url in urls if is_loopback(url.host) or url.host in {"0.0.0.0", "::"}]  # noqa: S104 - only compared
+    return [*(url for url in urls if url not in own), *(url._replace(host=host) for url in own if host is not None)]
+
+
+async def _probe_client_port(spec: StoreSpec, url: Url) -> str | None:
+    if (address := _find_outer_address(url)) is None:
+        return None
+    authority = ClientTls(ca_certificate_file=spec.tls.ca_certificate_file)
+    anonymous = replace(spec, use_tls=url.use_tls, tls=authority, user=None, password_file=None)
+    request = etcdrpc.RangeRequest(key=b"quaestor/", count_only=True, serializable=True)
+    return None if await _ask(anonymous, url.address, {}, lambda each: each.kv.Range, request) is None else address
+
+
+async def _probe_peer_port(url: Url) -> str | None:
+    if (address := _find_outer_address(url)) is None:
+        return None
+    tls = None
+    if url.use_tls:
+        # The servers may have an authority of their own. Nothing is sent, and the content of the answer is not used.
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    try:
+        # This port may keep the connection open after its answer.
+        page = await fetch_page(url.address, "/members", tls=tls, timeout_s=TIMEOUT_S, max_bytes=0)
+    except OSError:
+        return None
+    return None if page is None else address
+
+
+def _find_outer_address(url: Url) -> str | None:
+    """Return the address at which a network reaches the same socket; None: there is none, or that is unknown."""
+    try:
+        if not all(is_loopback(address) for _, address in addresses_of(url.host)):
+            return url.address
+        wide = [each.address for each in listeners(url.port) if ip_address(each.address).is_unspecified]
+    except OSError:
+        return None
+    return join_address(wide[0], url.port) if wide else None
+
+
+async def _ask(spec: StoreSpec, address: str, environ: Mapping[str, str], find_rpc: Any, request: Any) -> Any:
+    """Return the answer to one call on a connection of its own; None: it is refused, or does not come."""
+    try:
+        connection = EtcdConnection(
+            address=address,
+            channel=open_channel(spec, address),
+            login=login(spec, environ),
+            timeout_s=TIMEOUT_S,
+            log=logging.getLogger("etcd"),
+        )
+        try:
+            return await connection.ask(find_rpc(connection), request)
+        finally:
+            await connection.close("it has answered")
+    except (TimeoutError, grpc.aio.AioRpcError, StoreError):
+        return None

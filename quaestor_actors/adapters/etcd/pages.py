@@ -1,0 +1,39 @@
+"""Reads the pages that etcd serves by HTTP."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from quaestor_actors.core.location import UNIX_SCHEME, split_address
+
+if TYPE_CHECKING:
+    import ssl
+
+MAX_BYTES = 4_000_000
+"""The metrics have about 150 KB."""
+
+
+async def fetch_page(
+    address: str, path: str, *, tls: ssl.SSLContext | None, timeout_s: float, max_bytes: int = MAX_BYTES
+) -> bytes | None:
+    """Return the first bytes of a page, with its headers; None: the server has answered with anything but success.
+
+    Raises:
+        OSError: there is no connection, or no answer in time.
+    """
+    async with asyncio.timeout(timeout_s):
+        if address.startswith(UNIX_SCHEME):
+            reader, writer = await asyncio.open_unix_connection(address.removeprefix(UNIX_SCHEME))
+        else:
+            reader, writer = await asyncio.open_connection(*split_address(address), ssl=tls)
+        is_success = False
+        try:
+            # In HTTP 1.0 the content comes as it is, and ends with the connection.
+            writer.write(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+            is_success = (await reader.readexactly(len(b"HTTP/1.0 200"))).endswith(b" 200")
+            return await reader.readexactly(max_bytes) if is_success else None
+        except asyncio.IncompleteReadError as end:
+            return end.partial if is_success else None
+        finally:
+            writer.transport.abort()

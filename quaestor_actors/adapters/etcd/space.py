@@ -1,0 +1,163 @@
+"""Reads how much space the database of an etcd takes, and its quota, from each of its servers."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import asdict, replace
+from typing import Any
+
+import grpc
+from google.protobuf.unknown_fields import UnknownFieldSet
+
+from quaestor_actors.adapters.etcd.connection import EtcdConnection, is_reason_to_leave, login, open_channel
+from quaestor_actors.adapters.etcd.pages import fetch_page
+from quaestor_actors.adapters.etcd.stubs import etcdrpc
+from quaestor_actors.core.etcd.space import Space, SpaceRules, describe_shortage, measure_share
+from quaestor_actors.core.location import join_address
+from quaestor_actors.core.spec import StoreSpec
+from quaestor_actors.core.store import StoreDeniedError, StoreError
+from quaestor_actors.errors import OperationError
+
+INTERVAL_S = 10.0
+QUOTA_INTERVAL_S = 600.0
+"""The quota changes only with a restart of etcd, and the page that has it costs far more than the sizes."""
+TIMEOUT_S = 2.0
+
+_ERRORS, _IN_USE = 8, 9
+"""The numbers of `errors` and `dbSizeInUse` in the answer to `Status`. The stubs are older than these fields."""
+_QUOTA_METRIC = b"etcd_server_quota_backend_bytes"
+_SIZE_METRIC = b"etcd_mvcc_db_total_size_in_bytes"
+_IN_USE_METRIC = b"etcd_mvcc_db_total_size_in_use_in_bytes"
+
+
+class SpaceReader:
+    """Reads the space of the first of several etcds that answers. All methods belong on one event loop."""
+
+    def __init__(self, stores: Sequence[StoreSpec], rules: SpaceRules, *, environ: Mapping[str, str]) -> None:
+        """Connect to nothing yet; `environ` has the user and the password of a store that names none."""
+        self._rules = rules
+        self._stores = [
+            [_Server(store, join_address(*endpoint), rules, environ) for endpoint in store.endpoints]
+            for store in stores
+        ]
+
+    async def read(self) -> Space | None:
+        """Return the space of the fullest server; None: no server tells it."""
+        for servers in self._stores:
+            if found := [each for each in await asyncio.gather(*(server.read() for server in servers)) if each]:
+                return max(found, key=lambda each: (each.has_alarm, measure_share(each, is_kept=self._rules.is_kept)))
+        return None
+
+    async def follow(self, report: Callable[[Space], None]) -> None:
+        """Report the space and each change of it, until the task is cancelled."""
+        last = None
+        async with aclosing(self):
+            while True:
+                if (space := await self.read()) is not None and space != last:
+                    report(last := space)
+                await asyncio.sleep(INTERVAL_S)
+
+    async def aclose(self) -> None:
+        """Close all connections."""
+        for servers in self._stores:
+            for server in servers:
+                await server.close()
+
+
+class _Server:
+    """One server, with a connection that stays open while it answers."""
+
+    def __init__(self, spec: StoreSpec, address: str, rules: SpaceRules, environ: Mapping[str, str]) -> None:
+        self._spec = spec
+        self._address = address
+        self._rules = rules
+        self._environ = environ
+        self._connection: EtcdConnection | None = None
+        self._quota_bytes = rules.quota_bytes
+        self._quota_due_at = 0.0
+        self._term = 0
+        self._log = logging.getLogger("etcd")
+
+    async def read(self) -> Space | None:
+        try:
+            status = await self._ask_status()
+        except (TimeoutError, grpc.aio.AioRpcError, StoreError) as error:
+            # The users of the store report its outages.
+            self._log.debug("%s does not tell its size: %r", self._address, error)
+            await self.close()
+            return None
+        return await self._read_metrics() if status is None else await self._read_status(status)
+
+    async def close(self) -> None:
+        connection, self._connection = self._connection, None
+        self._quota_due_at = 0.0
+        if connection is not None:
+            await connection.close("its size is not needed any more")
+
+    async def _ask_status(self) -> Any:
+        """Return the answer to `Status`; None: this user may not ask for it, as in some versions only root may."""
+        if self._connection is None:
+            self._connection = EtcdConnection(
+                address=self._address,
+                channel=open_channel(self._spec, self._address),
+                login=login(self._spec, self._environ),
+                timeout_s=TIMEOUT_S,
+                log=self._log,
+            )
+        try:
+            return await self._connection.ask(self._connection.maintenance.Status, etcdrpc.StatusRequest())
+        except StoreDeniedError:
+            return None
+        except grpc.aio.AioRpcError as error:
+            if is_reason_to_leave(error) and "permission denied" not in (error.details() or ""):
+                raise
+            return None
+
+    async def _read_status(self, status: Any) -> Space:
+        unknown = UnknownFieldSet(status)
+        fields = [unknown[at] for at in range(len(unknown))]
+        space = Space(
+            size_bytes=status.dbSize,
+            used_bytes=next((each.data for each in fields if each.field_number == _IN_USE), status.dbSize),
+            quota_bytes=self._quota_bytes,
+            has_alarm=any(each.field_number == _ERRORS and b"NOSPACE" in each.data for each in fields),
+        )
+        # A restart often brings a new term. After a warning, somebody is likely to raise the quota.
+        is_short = describe_shortage(space, is_kept=self._rules.is_kept) is not None
+        if is_short or status.raftTerm != self._term or time.monotonic() >= self._quota_due_at:
+            self._term, self._quota_due_at = status.raftTerm, time.monotonic() + QUOTA_INTERVAL_S
+            await self._read_metrics()
+        return replace(space, quota_bytes=self._quota_bytes)
+
+    async def _read_metrics(self) -> Space | None:
+        """Note the quota on the page of metrics, and return the space that it shows; None: there is no such page."""
+        try:
+            page = await fetch_page(self._address, "/metrics", tls=self._make_context(), timeout_s=TIMEOUT_S) or b""
+        except (OSError, OperationError) as error:
+            self._log.debug("%s does not tell its quota: %r", self._address, error)
+            return None
+        quota, size, used = (_find_metric(page, name) for name in (_QUOTA_METRIC, _SIZE_METRIC, _IN_USE_METRIC))
+        if quota:
+            self._quota_bytes = max(0, quota)
+        if size is None or used is None:
+            return None
+        is_full = 0 < self._quota_bytes <= size
+        return Space(size_bytes=size, used_bytes=used, quota_bytes=self._quota_bytes, has_alarm=is_full)
+
+    def _make_context(self) -> Any:
+        if not self._spec.use_tls:
+            return None
+        # Imported only where it is needed, because it takes 10 MB.
+        from quaestor_actors.adapters.connections.tls import client_context  # noqa: PLC0415
+
+        return client_context(**asdict(self._spec.tls))
+
+
+def _find_metric(page: bytes, name: bytes) -> int | None:
+    found = re.search(b"\n" + name + rb" (-?[0-9]+(\.[0-9]+)?(e\+[0-9]{1,2})?)\n", page)
+    return None if found is None else int(float(found[1]))

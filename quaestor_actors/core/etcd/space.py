@@ -1,0 +1,95 @@
+"""Decides whether the database of an etcd is about to be full, and words the warning.
+
+The quota limits the file. The file grows only when it has no free space, and shrinks only by defragmentation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+from typing import Any, Final
+
+from quaestor_actors.core.etcd.agent import find_etcd_agent, keeps_etcd, read_flags
+from quaestor_actors.core.spec import ClusterSpec
+
+DEFAULT_QUOTA_BYTES: Final = 2 << 30
+WARNING_SHARE: Final = 0.8
+"""Of the quota."""
+
+KEPT_REMEDY: Final = "delete data, or raise its --quota-backend-bytes"
+"""quaestor compacts and defragments an etcd that it keeps, and clears its alarm."""
+OTHER_REMEDY: Final = "compact and defragment it, or raise its --quota-backend-bytes"
+ALARM_REMEDY: Final = "run `etcdctl alarm disarm`"
+
+METRICS: Final = {
+    "size_bytes": "Size of the file of etcd's database.",
+    "used_bytes": "The part of that file that has data or their history.",
+    "quota_bytes": "The size of that file at which etcd refuses all changes; 0: there is none.",
+}
+"""The fields of `Space` that are metrics, with their descriptions."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SpaceRules:
+    """What is known about an etcd without asking it."""
+
+    is_kept: bool = False
+    """Whether a cluster or the peers daemon keeps it."""
+    quota_bytes: int = DEFAULT_QUOTA_BYTES
+    """For an etcd that does not tell its quota; 0: it has none."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Space:
+    """The database of one server."""
+
+    size_bytes: int
+    """Of its file."""
+    used_bytes: int
+    """The part of the file that has data or their history."""
+    quota_bytes: int
+    """0: there is none."""
+    has_alarm: bool
+    """Whether etcd refuses all changes, because the file of one of its servers has reached the quota."""
+
+
+def derive_rules(spec: ClusterSpec) -> SpaceRules:
+    """Return the rules for the etcd of a cluster."""
+    agent = find_etcd_agent(spec)
+    written = "" if agent is None else read_flags(agent).get("quota-backend-bytes", "")
+    try:
+        quota = int(written or "0", base=0)
+    except ValueError:
+        # etcd itself refuses that.
+        quota = 0
+    # A negative number switches the quota off.
+    return SpaceRules(is_kept=keeps_etcd(spec), quota_bytes=max(0, quota or DEFAULT_QUOTA_BYTES))
+
+
+def parse_space(document: Mapping[str, Any] | None) -> Space | None:
+    """Return the space in an answer of the peers daemon, which may have more fields in a later version."""
+    return None if document is None else Space(**{each.name: document[each.name] for each in fields(Space)})
+
+
+def measure_share(space: Space, *, is_kept: bool) -> float:
+    """Return the share of the quota that counts as taken.
+
+    Free space in the file does not count if quaestor defragments it, or if most of the file is free.
+    """
+    is_file_growing = not is_kept and 2 * space.used_bytes >= space.size_bytes
+    return (space.size_bytes if is_file_growing else space.used_bytes) / space.quota_bytes if space.quota_bytes else 0.0
+
+
+def describe_shortage(space: Space, *, is_kept: bool) -> tuple[str, str] | None:
+    """Return the warning and its remedy; None: there is enough space."""
+    if not space.has_alarm and measure_share(space, is_kept=is_kept) < WARNING_SHARE:
+        return None
+    state = "is full, and it refuses all changes" if space.has_alarm else "is nearly full"
+    sizes = f"{_size(space.used_bytes)} in use, in a file of {_size(space.size_bytes)}"
+    quota = f", with a quota of {_size(space.quota_bytes)}" if space.quota_bytes else ""
+    remedy = KEPT_REMEDY if is_kept else OTHER_REMEDY + (f"; then {ALARM_REMEDY}" if space.has_alarm else "")
+    return f"etcd's database {state}: {sizes}{quota}", remedy
+
+
+def _size(count: int) -> str:
+    return f"{count / (1 << 20):,.1f} MiB"
