@@ -476,7 +476,7 @@ class GroupSession:
 
 def leader_document(group: Group, offset: int) -> dict[str, Any] | None:
     """Return what others see of a group's leader."""
-    if group.leader is None:
+    if group.leader is None or group.is_being_restored:
         return None
     return {"identifier": group.leader.value, "token": group.token + offset}
 

@@ -121,7 +121,7 @@ def test__restore__killed__nobody_leads_or_writes_meanwhile_and_it_can_be_repeat
                 time.sleep(0.001)
             command.kill()
         assert 0 < len(stock) < 10_000
-        assert not member.is_leader()
+        assert member.get_leader_info() is None
         writer = groups.start("shop", "b").ask("cluster.state('stock').write('0', 2)")
         assert "a backup is being restored; nothing was written" in writer["text"]
 
