@@ -14,6 +14,7 @@ from quaestor_actors.actors.messages.view import UNKNOWN, HostView, LoadView, Me
 from quaestor_actors.adapters.machine.host_usage import HostUsage
 from quaestor_actors.adapters.members.session_usage import Total
 from quaestor_actors.core.agent.restart_kind import KINDS
+from quaestor_actors.core.etcd.space import SPACE_METRICS
 from quaestor_actors.core.hosts.membership import HostState
 from quaestor_actors.core.job.record import Outcome
 from quaestor_actors.core.location import join_address
@@ -275,6 +276,14 @@ def _of_registry(tree: TreeView) -> Iterator[Family]:
         "Connection of the registry to its store: 1 for the current state, 0 for the others.",
         [Sample((*store, ("state", state)), registry.state == state) for state in REGISTRY_STATES],
     )
+    if registry.size_bytes is not None:
+        for field, text in SPACE_METRICS.items():
+            yield _gauge(f"quaestor_etcd_{field}", text, [Sample((), getattr(registry, field))])
+        yield _gauge(
+            "quaestor_etcd_space_low",
+            "Whether the database of etcd is full, or nearly: 1 or 0.",
+            [Sample((), bool(registry.space_warning))],
+        )
 
 
 def _gauge(name: str, text: str, samples: Sequence[Sample]) -> Family:

@@ -28,6 +28,7 @@ TOGETHER_S = 600.0
 """Two hosts that report the same within this time report one incident."""
 CONFIGURATION = "the changed configuration"
 ETCD = "etcd"
+DATABASE = "etcd's database"
 
 Found = Iterator[Trouble | str]
 """Troubles, and subjects whose state is not known at the moment."""
@@ -204,6 +205,7 @@ def of_cluster(
             pass
         case _:
             yield ETCD
+    yield from _of_space(registry, at=at)
     failed = configuration is not None and configuration.result in {Result.ROLLED_BACK, Result.PAUSED}
     if refusal is not None:
         reason, since = refusal
@@ -214,6 +216,21 @@ def of_cluster(
         yield _of_configuration(reason, configuration.at, stage=str(configuration.number), is_delayed=False)
     elif configuration is not None and configuration.result in {Result.TRIAL, Result.CANARY}:
         yield CONFIGURATION
+
+
+def _of_space(registry: RegistryView | None, *, at: float) -> Found:
+    if registry is None or registry.size_bytes is None:
+        yield DATABASE
+    elif registry.space_warning:
+        # A compaction may end it.
+        yield Trouble(
+            subject=DATABASE,
+            kind=IncidentKind.ETCD_SPACE,
+            since=at,
+            reason=registry.space_warning,
+            stage="full" if registry.has_alarm else "",
+            is_delayed=True,
+        )
 
 
 def _of_configuration(reason: str, since: float, *, stage: str, is_delayed: bool) -> Trouble:

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 import os
 import socket
-from dataclasses import replace
+from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -41,6 +42,7 @@ from quaestor_actors.adapters.etcd.store_thread import StoreThread
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.adapters.records.lease_file import LeaseFile, RememberedLease
 from quaestor_actors.adapters.records.takeovers import may_take_over
+from quaestor_actors.core.etcd.space import Space, SpaceRules, describe_shortage
 from quaestor_actors.core.location import Location, Registration, join_address
 from quaestor_actors.core.registry import local_registry, location_key, registrar, store_followers
 from quaestor_actors.core.registry.local_registry import Registry
@@ -101,7 +103,7 @@ class _AnyRegistry(TreeActor):
         self._own: dict[Location, Registration] = {}
         self._registrar = Registrar()
         self._rules = RegistrarRules()
-        self._store_events: Mailbox[Event | BaseException] = self.outside.make(Mailbox)
+        self._store_events: Mailbox[Event | Space | BaseException] = self.outside.make(Mailbox)
         self._followers: list[ActorAddress] = []
         self._list_requests: list[ListRegistrations] = []
         self._reported: RegistryView | None = None
@@ -109,6 +111,8 @@ class _AnyRegistry(TreeActor):
         """Whether the lease could not be saved, which is in the log."""
         self._report_is_due = False
         self._store_name = ""
+        self._space: Space | None = None
+        self._space_rules = SpaceRules()
         self._stopping = False
         self._has_ended = False
 
@@ -175,6 +179,9 @@ class _AnyRegistry(TreeActor):
         self._other_hosts = {host.address: f"host {host.name}" for host in message.other_hosts}
         self._store = self._make_store(message)
         self._store.start()
+        self._space_rules = message.space_rules
+        if isinstance(self._store, StoreThread):
+            self._store.spawn(partial(self._follow_space, message.stores))
         self._wait_for_owners(len(message.awaited))
         self._peers = PeerServices(self, tls=message.tls, changed=self._peer_services_changed)
         self._peers.look()
@@ -225,6 +232,12 @@ class _AnyRegistry(TreeActor):
             on_crash=post,
         )
 
+    async def _follow_space(self, stores: tuple[StoreSpec, ...]) -> None:
+        """Post each change of etcd's space. This runs on the store's thread."""
+        from quaestor_actors.adapters.etcd.space import SpaceReader  # noqa: PLC0415 - like `EtcdStore`
+
+        await SpaceReader(stores, self._space_rules, environ=os.environ).follow(self._store_events.post)
+
     # Registrations of this machine
 
     def _announced(self, message: Announce) -> None:
@@ -269,7 +282,11 @@ class _AnyRegistry(TreeActor):
         for event in self._store_events.drain():
             if isinstance(event, BaseException):
                 raise event
-            self._apply(event)
+            if isinstance(event, Space):
+                self._space = event
+                self._report(force=False)
+            else:
+                self._apply(event)
 
     def _apply(self, event: Event) -> None:
         now = self.outside.clock()
@@ -353,7 +370,7 @@ class _AnyRegistry(TreeActor):
         state = self._registrar
         store = store_state(state, self.outside.clock())
         reason = state.trouble.reason if state.trouble is not None and store is not StoreState.FOLLOWING else ""
-        return RegistryView(
+        view = RegistryView(
             store=self._store_name,
             state=store.value,
             since=self.outside.wall_clock(),
@@ -361,6 +378,10 @@ class _AnyRegistry(TreeActor):
             locations=len(state.view or ()),
             registered=len(state.own),
         )
+        if self._space is None:
+            return view
+        shortage = describe_shortage(self._space, is_kept=self._space_rules.is_kept)
+        return replace(view, **asdict(self._space), space_warning="; ".join(shortage or ()))
 
     def _answer_lists(self) -> None:
         view = self._registrar.view

@@ -90,6 +90,8 @@ class IncidentKind(StrEnum):
     """A certificate has expired, or expires soon."""
     JOB_FAILED = "job_failed"
     """A run of a job has failed, or was missed."""
+    ETCD_SPACE = "etcd_space"
+    """The database of etcd is full, or nearly."""
 
 
 class MissedRuns(StrEnum):

@@ -124,6 +124,15 @@ def test__registry__size_and_state() -> None:
     assert "quaestor_registry_state" not in scraped(replace(TROUBLED.tree, registry=None))
 
 
+def test__etcd__its_space_once_that_is_known() -> None:
+    assert TROUBLED.tree.registry is not None
+    assert "quaestor_etcd_size_bytes" not in scraped(TROUBLED.tree)
+    registry = replace(TROUBLED.tree.registry, size_bytes=9, used_bytes=8, quota_bytes=10, space_warning="nearly full")
+    families = scraped(replace(TROUBLED.tree, registry=registry))
+    names = ("size_bytes", "used_bytes", "quota_bytes", "space_low")
+    assert [value(families[f"quaestor_etcd_{name}"]) for name in names] == [9, 8, 10, 1]
+
+
 def test__actors__their_restarts_and_the_start() -> None:
     families = scraped(TROUBLED.tree)
     for each in TROUBLED.tree.actors:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from datetime import timedelta
 
@@ -45,7 +46,9 @@ AGENTS = """
 
 @pytest.fixture(scope="module")
 def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EtcdCluster]:
-    with run_etcd(tmp_path_factory.mktemp("etcd"), size=1) as running:
+    with run_etcd(
+        tmp_path_factory.mktemp("etcd"), "--quota-backend-bytes=3000000", "--backend-batch-limit=1", size=1
+    ) as running:
         yield running
 
 
@@ -102,6 +105,18 @@ def test__etcd_without_an_answer(cluster: Cluster, server: Webhook, etcd: EtcdCl
     assert cluster.run(*message["command"].split()[1:]).returncode == 0
     node.start()
     assert told(server, "etcd_away", "resolve")["summary"].startswith("shop: over after ")
+
+
+def test__etcd_that_is_nearly_full(cluster: Cluster, server: Webhook, etcd: EtcdCluster) -> None:
+    etcd.expect_ready()
+    while etcd.nodes[0].metric("etcd_mvcc_db_total_size_in_use_in_bytes") < 2_450_000:
+        etcd.ctl("put", "large", "x" * 100_000)
+    message = told(server, "etcd_space")
+    assert message["summary"] == "shop: etcd's database is short of space"
+    assert "is nearly full" in message["reason"]
+    assert "with a quota of 2.9 MiB; compact and defragment it" in " ".join(cluster.run("status").stdout.split())
+    findings = json.loads(cluster.run("doctor", "-c", cluster.directory, "-o", "json").stdout)["findings"]
+    assert any("is nearly full" in each["what"] for each in findings)
 
 
 def test__repaired_members(cluster: Cluster, server: Webhook) -> None:

@@ -77,5 +77,5 @@ def test__etcd_without_an_answer__is_told_by_one_host(
     others = hosts("joined", "here")
     others["a1"] = replace(others["a1"], tree=tree, is_current=is_current)
     own = of_cluster(AWAY, None, None, at=NOW)
-    (told,) = without_repeated(own, LastViews(hosts=others), own="a2", at=NOW)
+    told, _ = without_repeated(own, LastViews(hosts=others), own="a2", at=NOW)
     assert isinstance(told, Trouble) is is_told

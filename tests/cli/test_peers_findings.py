@@ -9,7 +9,7 @@ from support.listings import NOW
 from support.peers_listings import TROUBLED, group, host, peer, shown, store
 
 from quaestor_actors.cli.drawing.peers import GroupView, group_lines, groups_of, peers_listing
-from quaestor_actors.cli.drawing.peers_etcd import store_of, stores_of
+from quaestor_actors.cli.drawing.peers_etcd import store_lines, store_of, stores_of
 from quaestor_actors.cli.findings.peers import of_groups, of_machines, of_own_etcd, of_version
 
 
@@ -129,3 +129,11 @@ def test__status_lines__of_groups_of_every_kind() -> None:
         "group cache: 2 members",
         "group shop: Worker/2@a2 leads since 12s, 3 members, 1 standby",
     )
+
+
+def test__a_built_in_etcd_that_is_nearly_full__is_in_the_list_and_a_finding() -> None:
+    space = {"size_bytes": 9, "used_bytes": 8, "quota_bytes": 10, "has_alarm": False, "of_a_later_version": 1}
+    view = store_of({**store(), "space": space})
+    (finding,) = of_own_etcd(view)
+    assert (finding.severity, finding.remedy) == ("warning", "delete data, or raise its --quota-backend-bytes")
+    assert ["is nearly full" in line for line in store_lines([view], NOW)] == [True]

@@ -105,6 +105,9 @@ def test__json__has_the_registry() -> None:
         "reason": "no answer",
         "locations": 4,
         "registered": 2,
+        **dict.fromkeys(("size_bytes", "used_bytes", "quota_bytes")),
+        "has_alarm": False,
+        "space_warning": "",
         "since": "1970-01-12T13:46:28.000+00:00",
         "for_s": 12.0,
     }

@@ -55,6 +55,11 @@ def test__group_whose_members_have_different_leases__has_each_series_once() -> N
     }
 
 
+def test__the_daemons_own_etcd__shows_its_space() -> None:
+    found = lines(store(is_own=True, space={"size_bytes": 9, "used_bytes": 8, "quota_bytes": 10, "has_alarm": False}))
+    assert {'etcd_used_bytes{etcd="own"} 8', 'etcd_space_low{etcd="own"} 1'} <= found
+
+
 def test__messages_and_changes_of_states__are_counted_by_group() -> None:
     found = store(peer("a", "member"))
     found["groups"][0] |= {"messages": 7, "messages_failed": 0, "state_changes": 3}

@@ -11,6 +11,7 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages.supervision import Identity
 from quaestor_actors.actors.messages.view import RegistryView
+from quaestor_actors.core.etcd.space import SpaceRules
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.spec import HostSpec, StoreSpec
 
@@ -33,6 +34,7 @@ class StartRegistry:
     directory: Path
     """The folder in which the lease is written down."""
     other_hosts: tuple[HostSpec, ...] = ()
+    space_rules: SpaceRules = field(default_factory=SpaceRules)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

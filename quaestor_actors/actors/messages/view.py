@@ -226,6 +226,13 @@ class RegistryView(Crossing):
     """How many locations the registry sends to balancers."""
     registered: int
     """How many of them serve in this cluster."""
+    size_bytes: int | None = None
+    """This and the next three are the `Space` of etcd's fullest server, as last seen; None: it is unknown."""
+    used_bytes: int | None = None
+    quota_bytes: int | None = None
+    has_alarm: bool = False
+    space_warning: str = ""
+    """With its remedy; empty: there is enough space."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

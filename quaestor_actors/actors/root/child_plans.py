@@ -32,6 +32,7 @@ from quaestor_actors.actors.registry import CarriedRegistry, RegistryActor
 from quaestor_actors.actors.root.changes import RootChanges
 from quaestor_actors.core.agent.rules import rules_of
 from quaestor_actors.core.change.progress import Progress
+from quaestor_actors.core.etcd.space import derive_rules
 from quaestor_actors.core.hosts.floating import floating_of
 from quaestor_actors.core.hosts.grants import StepTurn
 from quaestor_actors.core.hosts.selector import on_host
@@ -314,6 +315,7 @@ class ChildPlans:
                 tls=self.tls_of_services(),
                 directory=self._start.state_directory,
                 other_hosts=tuple(host for host in self.spec.hosts if host.name != self.spec.host),
+                space_rules=derive_rules(self.spec),
             )
 
         if self._has_agents and not self.spec.stores:

@@ -105,6 +105,7 @@ from quaestor_actors.adapters.records.term_file import TermFile
 from quaestor_actors.core.agent.state import Phase, ReplaceAll
 from quaestor_actors.core.change.planning import plan_change
 from quaestor_actors.core.crossing import fill_defaults
+from quaestor_actors.core.etcd.space import derive_rules
 from quaestor_actors.core.hosts import selector
 from quaestor_actors.core.hosts.membership import ROOT
 from quaestor_actors.core.location import join_address
@@ -370,7 +371,8 @@ class RootSupervisor(ProcessActor):
 
     def _registry_reported(self, found: RegistryView) -> None:
         before, self._view.registry = self._view.registry, found
-        if before is None or before.state != found.state:
+        # The numbers change all the time.
+        if before is None or _summarize(before) != _summarize(found):
             self._events.registry(before, found)
             self._notify(Changed(registry=found))
 
@@ -520,7 +522,8 @@ class RootSupervisor(ProcessActor):
     def _change_registry(self, before: ClusterSpec, spec: ClusterSpec, *, has_new_tls: bool) -> None:
         has_new_services = before.static_agents != spec.static_agents
         registry = self._children.address(REGISTRY)
-        if before.stores != spec.stores or (spec.stores and (has_new_services or has_new_tls)):
+        has_new_rules = derive_rules(before) != derive_rules(spec)
+        if before.stores != spec.stores or (spec.stores and (has_new_services or has_new_tls or has_new_rules)):
             self._children.replace(REGISTRY, "its configuration changed")
         elif registry is not None and has_new_services:
             static = self._plans.static_registrations()
@@ -664,3 +667,8 @@ class RootSupervisor(ProcessActor):
         self._events.cluster("stopped", "every actor has stopped")
         self._launcher.send(Stopped(identity=self.identity))
         self.end()
+
+
+def _summarize(registry: RegistryView) -> tuple[str, bool, str]:
+    """Return the part of a registry's view whose changes the launcher and the notifier need."""
+    return registry.state, registry.size_bytes is None, registry.space_warning

@@ -336,6 +336,7 @@ def tree_lines(tree: TreeView, now: float) -> list[str]:
     trouble = "" if coordination is None else coordination.trouble
     return [
         *registry_lines(tree.registry, now),
+        *([tree.registry.space_warning] if tree.registry is not None and tree.registry.space_warning else []),
         *([f"hosts: {trouble}; floating members here end when this host's lease expires"] if trouble else []),
         *agent_lines(tree.agents),
         *_actor_lines(tree.actors),

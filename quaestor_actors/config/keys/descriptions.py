@@ -280,8 +280,8 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
         "mail": "A mail for each message, with the keys from `host` to `password`.",
         "secretsFile": "A private file with a line `NAME SECRET` for each `{secret:NAME}` in `webhook` and `mail`.",
         "incidents": (
-            "The kinds to report: `given_up`, `unhealthy`, `host_lost`, `etcd_away`, `deploy_failed`, "
-            "`certificate`, `job_failed`. Default: all."
+            "The kinds to report: `given_up`, `unhealthy`, `host_lost`, `etcd_away`, `etcd_space`, "
+            "`deploy_failed`, `certificate`, `job_failed`. Default: all."
         ),
         "agents": "Reports only the incidents of these agents and actors. Default: all incidents.",
         "unhealthySeconds": (

@@ -29,6 +29,7 @@ _WHAT: Final[Mapping[IncidentKind, tuple[str, str]]] = {
     IncidentKind.UNHEALTHY: ("is unhealthy", "are unhealthy"),
     IncidentKind.HOST_LOST: ("is lost", "are lost"),
     IncidentKind.ETCD_AWAY: ("does not answer", "do not answer"),
+    IncidentKind.ETCD_SPACE: ("is short of space", "are short of space"),
     IncidentKind.DEPLOY_FAILED: ("has failed", "have failed"),
     IncidentKind.CERTIFICATE: ("has to be renewed", "have to be renewed"),
     IncidentKind.JOB_FAILED: ("has failed", "have failed"),
@@ -38,6 +39,7 @@ _PAST: Final = {"is": "was", "are": "were", "does": "did", "do": "did", "has": "
 _COMMANDS: Final = {
     IncidentKind.HOST_LOST: "hosts",
     IncidentKind.ETCD_AWAY: "status",
+    IncidentKind.ETCD_SPACE: "status",
     IncidentKind.DEPLOY_FAILED: "history",
     IncidentKind.CERTIFICATE: "status",
 }

@@ -21,7 +21,7 @@ KEPT_REMEDY: Final = "delete data, or raise its --quota-backend-bytes"
 OTHER_REMEDY: Final = "compact and defragment it, or raise its --quota-backend-bytes"
 ALARM_REMEDY: Final = "run `etcdctl alarm disarm`"
 
-METRICS: Final = {
+SPACE_METRICS: Final = {
     "size_bytes": "Size of the file of etcd's database.",
     "used_bytes": "The part of that file that has data or their history.",
     "quota_bytes": "The size of that file at which etcd refuses all changes; 0: there is none.",

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from quaestor_actors.core.etcd.space import METRICS, describe_shortage, parse_space
+from quaestor_actors.core.etcd.space import SPACE_METRICS, describe_shortage, parse_space
 from quaestor_actors.core.metrics.exposition import Family, Labels, MetricType, Sample
 
 OWN_ETCD = "own"
@@ -81,7 +81,7 @@ def group_families(shown: Mapping[str, Any]) -> Iterator[Family]:
 
 def _space_families(stores: list[Mapping[str, Any]]) -> Iterator[Family]:
     spaces = [(_of_store(store), space) for store in stores if (space := parse_space(store.get("space")))]
-    for field, text in METRICS.items():
+    for field, text in SPACE_METRICS.items():
         yield _family(f"quaestor_peer_etcd_{field}", text, [(labels, getattr(each, field)) for labels, each in spaces])
     yield _family(
         "quaestor_peer_etcd_space_low",

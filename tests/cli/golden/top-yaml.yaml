@@ -8,6 +8,11 @@ registry:
   reason: 'no connection to 10.0.0.7:2379: Connection refused'
   locations: 4
   registered: 2
+  size_bytes: null
+  used_bytes: null
+  quota_bytes: null
+  has_alarm: false
+  space_warning: ''
   since: '1970-01-12T13:46:28.000+00:00'
   for_s: 12.0
 members:
