@@ -11,7 +11,7 @@ from support.simple_tree import SimpleTree, agent
 
 from quaestor_actors.actors.root.events import RING_NAME
 from quaestor_actors.core.event import EventKind
-from quaestor_actors.core.hosts import cluster_keys, roles
+from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.hosts.grants import Grant, RunningChanged
 from quaestor_actors.core.spec import AgentSpec, Floating, HostSpec, Slot, StoreSpec
 from quaestor_actors.core.store import KeyValue, Put, StoreUnavailableError
@@ -197,7 +197,7 @@ def test__stop__ends_floating_members_and_deletes_the_hosts_keys(begin: Start, s
     tree.pass_time(1.0)
     assert tree.has_stopped
     places = {cluster_keys.slot_key("hello", slot) for slot in (ONE, TWO)}
-    assert set(keys(tree)) == {roles.agreement_key("hello"), *places}
+    assert set(keys(tree)) == {cluster_keys.agreement_key("hello"), *places}
     assert not tree.members
     assert not [each for each in tree.processes.alive if each.name == "warden"]
     assert not (tree.folder / "agents" / "floating.term").exists()

@@ -74,7 +74,7 @@ def test__host_that_stops_in_order__its_members_run_elsewhere_at_once(tmp_path: 
         assert hosts.keys("hosts/").keys() == {last}
         assert not hosts[first].everything()
         assert hosts[last].stop() == 0
-        assert hosts.keys("") == {f"slots/{ONE}": last}
+        assert hosts.keys("") == {f"slots/{ONE}": last, "agreement": hosts.keys("")["agreement"]}
         assert not hosts[last].everything()
         before, after = hosts.testimonies(ONE)
         assert before.last < after.began

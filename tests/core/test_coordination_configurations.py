@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from support.coordination_world import CLUSTER, World
 
-from quaestor_actors.core.hosts import cluster_keys, coordination, roles
+from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import Operation, Put
 from quaestor_actors.core.store_requests import ChangeStore
@@ -101,6 +101,13 @@ def test__record_of_a_removed_job__stays_until_no_listed_host_has_the_job() -> N
     assert RECORD in world.store.entries
     deploy(world, "a1", hosts="a1 a2")
     assert RECORD not in world.store.entries
+
+
+def test__record_that_was_restored_before_its_job_is_configured__stays() -> None:
+    world = start(KEEP)
+    write(world, Put(key=RECORD, value="paused"))
+    world.recover()
+    assert RECORD in world.store.entries
 
 
 def test__rollback__takes_nothing_from_hosts_that_keep_the_change() -> None:
@@ -209,5 +216,5 @@ def test__agreement_that_cannot_be_read__is_declared_anew_and_nothing_is_deleted
     world = start(KEEP, first="a2")
     deploy(world, "a1", KEEP, PURGE)
     world.protected = {JOB}
-    write(world, Put(key=roles.agreement_key(CLUSTER), value=text))
+    write(world, Put(key=cluster_keys.agreement_key(CLUSTER), value=text))
     world.converge()

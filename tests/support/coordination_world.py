@@ -17,7 +17,7 @@ from support.coordination_host import RPC_S, START_S, STEP, STOP_S, Machine, Pro
 from support.simulated_etcd import Call, kept, read
 from support.simulated_store import SimStore
 
-from quaestor_actors.core.hosts import cluster_keys, coordination, roles
+from quaestor_actors.core.hosts import cluster_keys, coordination
 from quaestor_actors.core.hosts.agreement import Agreement, Declaration, declare
 from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
 from quaestor_actors.core.hosts.coordination import CoordinationRules, Event
@@ -334,7 +334,7 @@ class World:
         claims = {cluster_keys.claim_key(CLUSTER, slot): (hosts[0], leases[hosts[0]]) for slot, hosts in served.items()}
         places = {cluster_keys.slot_key(CLUSTER, slot): (hosts[0], NO_LEASE) for slot, hosts in served.items()}
         found = {key: (each.value, each.lease) for key, each in self.store.entries.items() if _is_ours(key)}
-        found.pop(roles.agreement_key(CLUSTER), None)
+        found.pop(cluster_keys.agreement_key(CLUSTER), None)
         for slot in served:
             found.pop(cluster_keys.record_key(CLUSTER, slot), None)
         coordinator, lease = found.pop(cluster_keys.coordinator_key(CLUSTER), ("", NO_LEASE))
@@ -400,7 +400,7 @@ class World:
 
 
 def _read_agreement(entries: Mapping[str, KeyValue]) -> Agreement:
-    return parse_agreement(entries[roles.agreement_key(CLUSTER)].value)
+    return parse_agreement(entries[cluster_keys.agreement_key(CLUSTER)].value)
 
 
 def _agent_of(key: str) -> str | None:
@@ -414,7 +414,7 @@ def agreed(*rules: CoordinationRules) -> KeyValue:
     for each in rules:
         own = Declaration(hosts=frozenset(each.hosts), floating=frozenset(each.floating))
         agreement = declare(agreement, each.host, own, set())
-    key = roles.agreement_key(rules[0].cluster)
+    key = cluster_keys.agreement_key(rules[0].cluster)
     return KeyValue(key=key, value=format_agreement(agreement), create_revision=1, mod_revision=1, lease=NO_LEASE)
 
 

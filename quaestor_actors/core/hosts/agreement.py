@@ -81,9 +81,13 @@ class Agreement:
         """Return whether the hosts have agreed on a member."""
         return slot.number <= self.counts.get(_AGENT + slot.agent, 0)
 
+    def is_changed(self, agent: str) -> bool:
+        """Return whether a change has set an agent's count."""
+        return _AGENT + agent in self.changed
+
     def is_removed(self, slot: Slot) -> bool:
         """Return whether a member is known to be unwanted: a host that has declared nothing may have made it."""
-        is_known = _AGENT + slot.agent in self.changed or self.hosts <= self.records.keys()
+        is_known = self.is_changed(slot.agent) or self.hosts <= self.records.keys()
         return is_known and not self.has_member(slot)
 
 

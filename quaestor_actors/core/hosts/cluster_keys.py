@@ -2,6 +2,7 @@
 
     quaestor/clusters/{cluster}/hosts/{host}             the host is present; under its lease
     quaestor/clusters/{cluster}/coordinator              the host that coordinates; under its lease
+    quaestor/clusters/{cluster}/agreement                the hosts and floating agents: `core.hosts.agreement`
     quaestor/clusters/{cluster}/slots/{agent}/{number}   the host on which a floating member is to run
     quaestor/clusters/{cluster}/claims/{agent}/{number}  the host that runs the member; under its lease
     quaestor/clusters/{cluster}/jobs/{agent}/{number}    the record of a floating job
@@ -33,6 +34,11 @@ def prefix_of(cluster: str) -> str:
 def coordinator_key(cluster: str) -> str:
     """Return the key of the coordinator."""
     return f"{prefix_of(cluster)}coordinator"
+
+
+def agreement_key(cluster: str) -> str:
+    """Return the key of the hosts' agreement."""
+    return f"{prefix_of(cluster)}agreement"
 
 
 def host_key(cluster: str, host: str) -> str:
@@ -92,6 +98,12 @@ def claimed_by(cluster: str, key: str) -> Slot | None:
     """Return the member that a key claims, or None for other keys."""
     slot = parse_slot(key)
     return slot if slot is not None and key == claim_key(cluster, slot) else None
+
+
+def recorded_by(cluster: str, key: str) -> Slot | None:
+    """Return the job whose record a key has, or None for other keys."""
+    slot = parse_slot(key)
+    return slot if slot is not None and key == record_key(cluster, slot) else None
 
 
 def _path(slot: Slot) -> str:

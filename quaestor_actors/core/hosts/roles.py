@@ -17,11 +17,6 @@ from quaestor_actors.core.spec import Floating, Slot
 from quaestor_actors.core.store import MAX_OPERATIONS, Condition, Delete, HasLease, KeyValue, Operation, Put
 
 
-def agreement_key(cluster: str) -> str:
-    """Return the key of the hosts' agreement."""
-    return f"{cluster_keys.prefix_of(cluster)}agreement"
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoleKeys:
     """The keys of a cluster's hosts and places, as one host knows them, and that host's configuration."""
@@ -35,7 +30,7 @@ class RoleKeys:
     @property
     def agreement(self) -> Agreement:
         """As the store has it."""
-        found = self.entries.get(agreement_key(self.cluster))
+        found = self.entries.get(cluster_keys.agreement_key(self.cluster))
         return Agreement() if found is None else parse_agreement(found.value)
 
     @property
@@ -65,7 +60,7 @@ class RoleKeys:
 
     def announce(self, lease: int) -> Change | None:
         """Declare this host's configuration, and its presence if it is listed."""
-        key, shared = cluster_keys.host_key(self.cluster, self.host), agreement_key(self.cluster)
+        key, shared = cluster_keys.host_key(self.cluster, self.host), cluster_keys.agreement_key(self.cluster)
         if key in self.entries and self.entries[key].lease != lease:
             # It belongs to a predecessor, or to another machine of the same name: wait for its end.
             return None
@@ -102,7 +97,9 @@ class RoleKeys:
         if not operations:
             return None
         # An earlier change of ours that timed out may still take effect after this one was decided on.
-        unchanged = self._require_unchanged(agreement_key(self.cluster), *(each.key for each in operations))
+        unchanged = self._require_unchanged(
+            cluster_keys.agreement_key(self.cluster), *(each.key for each in operations)
+        )
         return operations, [HasLease(key=key, lease=lease), *unchanged]
 
     def _place(self) -> list[Operation]:
@@ -131,12 +128,14 @@ class RoleKeys:
 
     def _remove(self) -> list[Operation]:
         """Delete the places of removed members, and their records as soon as no listed host has the job."""
-        agreement = self.agreement
+        agreement, places = self.agreement, self._find_places()
         declared = {slot for each in agreement.declarations.values() for slot in each.slots}
-        jobs = {slot for key in self.entries if (slot := _recorded_job(self.cluster, key))} - declared
+        jobs = {slot for key in self.entries if (slot := cluster_keys.recorded_by(self.cluster, key))} - declared
+        # A record that no host has ever had a job for may come from a backup.
+        jobs = {slot for slot in jobs if agreement.is_changed(slot.agent) or slot in places}
         keys = [
             *(cluster_keys.record_key(self.cluster, slot) for slot in sorted(jobs) if agreement.is_removed(slot)),
-            *(cluster_keys.slot_key(self.cluster, slot) for slot in self._find_places() if agreement.is_removed(slot)),
+            *(cluster_keys.slot_key(self.cluster, slot) for slot in places if agreement.is_removed(slot)),
         ]
         return [Delete(key=key) for key in keys]
 
@@ -147,9 +146,3 @@ class RoleKeys:
 
     def _require_unchanged(self, *keys: str) -> list[Condition]:
         return [cluster_keys.require_unchanged(self.entries, key) for key in keys]
-
-
-def _recorded_job(cluster: str, key: str) -> Slot | None:
-    prefix = cluster_keys.prefix_of(cluster)
-    slot = cluster_keys.slot_of(cluster, key.replace(f"{prefix}jobs/", f"{prefix}slots/", 1))
-    return slot if slot is not None and key == cluster_keys.record_key(cluster, slot) else None
