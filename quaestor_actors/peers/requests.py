@@ -173,6 +173,8 @@ class Requests:
             if request.mark:
                 await in_background(stores.fetch_cluster, request)
             store = stores.choose(request)
+            # On a busy machine, opening the link can take longer than the lease lasts.
+            self._sessions.renew_lease(store, request.group)
             here = "localhost" if store.is_own else await in_background(stores.address_here, request, store)
             link = await self._parts.neighbours.link(store, here) if store.cookie_file else None
             if connection.process is not None and not connection.is_closing:

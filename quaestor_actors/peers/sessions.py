@@ -104,6 +104,11 @@ class Sessions:
         self._sessions[store].use(store)
         return self._sessions[store]
 
+    def renew_lease(self, store: ChosenStore, group: str) -> None:
+        """Open the session for a member now, if the daemon before has left a lease there. It raises as `open` does."""
+        if self._leases.get(_name_lease(store)):
+            self.open(store, group)
+
     def _begin(self, store: ChosenStore) -> GroupSession:
         key = _name_lease(store)
         # Version 0.2.0 named the lease in a cluster's etcd like any other.

@@ -36,6 +36,11 @@ def trouble(host: PeerHost) -> str:
     return next((store["trouble"] or "" for store in (host.groups.show() or {}).get("stores", ())), "")
 
 
+def has_lease(host: PeerHost) -> bool:
+    """Return whether a machine's daemon holds a lease."""
+    return any(store["lease_left_s"] for store in (host.groups.show() or {}).get("stores", ()))
+
+
 def expect_trouble(host: PeerHost, words: str) -> None:
     """Wait until a machine says something of its etcd."""
     wait_until(lambda: words in trouble(host), what=words)
@@ -85,7 +90,12 @@ def test__peers_daemon_is_killed__its_etcd_and_the_leader_go_on(hosts: PeerHosts
     leader = leader_of(members)
     etcd = processes_in(hosts[leader].folder, "etcd")
     token = answer(members[leader], "cluster.term.token")
-    os.kill(hosts[leader].groups.daemon(), signal.SIGKILL)
+    # The lease does not wait for the link to the other hosts, which takes seconds on a busy machine.
+    host, daemon = hosts[leader], hosts[leader].groups.daemon()
+    away = host.cookie.rename(host.cookie.with_suffix(".away"))
+    os.kill(daemon, signal.SIGKILL)
+    wait_until(lambda: has_lease(host), what="the renewal of the lease")
+    away.rename(host.cookie)
     assert answer(members[leader], ADD) == 1
     assert processes_in(hosts[leader].folder, "etcd") == etcd
     assert answer(members[leader], "cluster.term and cluster.term.token") == token
