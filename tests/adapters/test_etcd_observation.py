@@ -30,6 +30,7 @@ def address() -> Iterator[str]:
         yield namespace.gateway
 
 
+@pytest.mark.long
 @on_loop
 async def test__an_etcd_fills_up__a_warning_comes_before_the_alarm(tmp_path: Path) -> None:
     with run_etcd(tmp_path, f"--quota-backend-bytes={QUOTA}", "--backend-batch-limit=1") as etcd:
@@ -61,6 +62,9 @@ async def test__ports_beyond_loopback__are_open_until_they_ask_for_a_login(tmp_p
         (tmp_path / "password").write_text("secret")
         store = etcd.spec(user="root", password_file=str(tmp_path / "password"))
         assert (await observe(store, None))[0] == (peers,)
+        # Without a login, the metrics still have the sizes.
+        (tmp_path / "password").write_text("wrong")
+        assert (await observe(store, SpaceRules()))[1] is not None
 
 
 @pytest.mark.parametrize("needs_certificate", [True, False])

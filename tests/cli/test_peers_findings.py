@@ -135,5 +135,5 @@ def test__a_built_in_etcd_that_is_nearly_full__is_in_the_list_and_a_finding() ->
     space = {"size_bytes": 9, "used_bytes": 8, "quota_bytes": 10, "has_alarm": False, "of_a_later_version": 1}
     view = store_of({**store(), "space": space})
     (finding,) = of_own_etcd(view)
-    assert (finding.severity, finding.remedy) == ("warning", "delete data, or raise its --quota-backend-bytes")
+    assert (finding.severity, finding.remedy) == ("warning", "delete data of its shared states")
     assert ["is nearly full" in line for line in store_lines([view], NOW)] == [True]

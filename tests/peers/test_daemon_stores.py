@@ -91,13 +91,13 @@ def test__the_cluster_switches_its_etcd_to_tls__the_leader_goes_on_in_it(
 
 
 @pytest.mark.long
-def test__the_cluster_gets_another_cookie__messages_work_with_that_one(groups: Groups, tmp_path: Path) -> None:
+def test__the_cluster_gets_hosts_and_then_another_cookie__messages_work(groups: Groups, tmp_path: Path) -> None:
     hosts = tuple(HostSpec(name=f"a{number}", address=f"127.0.0.{number}") for number in (1, 2))
     with run_etcd(tmp_path) as etcd, run_groups(tmp_path / "other") as others:
         members = []
         for host, daemon in zip(hosts, (groups, others), strict=True):
             spec = ClusterSpec(name="c", hosts=hosts, host=host.name, stores=(etcd.spec(),))
-            mark = mark_of_member(tmp_path / host.name, spec)
+            mark = mark_of_member(tmp_path / host.name, spec if host.name == "a1" else replace(spec, hosts=()))
             write_atomically(tmp_path / host.name / COOKIE_COPY_NAME, host.name * 16)
             wish = {"group": "shop", "identifier": host.name, "member": mark}
             members.append(Membership(wish, folder=str(daemon.folder)))
@@ -111,6 +111,8 @@ def test__the_cluster_gets_another_cookie__messages_work_with_that_one(groups: G
 
         try:
             wait_until(lambda: all(len(each.view.peers) == 2 for each in members), what="both members")
+            write_atomically(tmp_path / "a2" / store_file.NAME, store_file.text_of(spec, {}))
+            wait_until(lambda: "other hosts reach" in (others.folder / "daemon.log").read_text(), what="a link")
             write_atomically(tmp_path / "a2" / COOKIE_COPY_NAME, "a1" * 16)
             wait_until(is_delivered, what="a message")
         finally:

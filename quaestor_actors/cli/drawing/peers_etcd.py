@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from quaestor_actors.cli.drawing.text import age, moment
-from quaestor_actors.core.etcd.space import Space, describe_shortage, parse_space
+from quaestor_actors.core.etcd.space import Space, describe_built_in_shortage, parse_space
 from quaestor_actors.core.peers.host_watch import HostState, majority_of, names
 
 
@@ -81,7 +81,7 @@ def store_lines(stores: Iterable[StoreView], now: float) -> tuple[str, ...]:
             lines.append(f"etcd ({store.name}) {trouble_text(store)}")
         elif store.lost:
             lines.append(_loss_text(store, now))
-        if store.space is not None and (shortage := describe_shortage(store.space, is_kept=True)) is not None:
+        if (shortage := describe_built_in_shortage(store.space)) is not None:
             lines.append(f"{store.name}: {'; '.join(shortage)}")
         if store.waiting:
             members = ", ".join(f"{name} (pid {pid})" for name, pid in store.waiting)

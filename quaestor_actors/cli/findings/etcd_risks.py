@@ -41,7 +41,8 @@ def find_risks(store: StoreSpec, rules: SpaceRules | None, *, configured: Sequen
         return
     addresses, space = pickle.loads(done.stdout)  # noqa: S301 - from its own child
     yield from describe_open(addresses or configured)
-    yield from describe_space(space, is_kept=rules is not None and rules.is_kept, where=where)
+    if space is not None and rules is not None:
+        yield from describe_space(space, describe_shortage(space, is_kept=rules.is_kept), where=where)
 
 
 def describe_open(addresses: Sequence[str]) -> Iterator[Finding]:
@@ -50,8 +51,8 @@ def describe_open(addresses: Sequence[str]) -> Iterator[Finding]:
         yield Finding(check="etcd", severity=Severity.WARNING, what=OPEN, where=", ".join(addresses), remedy=REMEDY)
 
 
-def describe_space(space: Space | None, *, is_kept: bool, where: str) -> Iterator[Finding]:
+def describe_space(space: Space | None, shortage: tuple[str, str] | None, *, where: str) -> Iterator[Finding]:
     """Yield the problem if the database of an etcd is full, or nearly."""
-    if space is not None and (shortage := describe_shortage(space, is_kept=is_kept)) is not None:
+    if space is not None and shortage is not None:
         severity = Severity.ERROR if space.has_alarm else Severity.WARNING
         yield Finding(check="etcd", severity=severity, what=shortage[0], where=where, remedy=shortage[1])

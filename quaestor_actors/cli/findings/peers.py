@@ -13,6 +13,7 @@ from quaestor_actors.cli.drawing.peers_etcd import StoreView, store_of
 from quaestor_actors.cli.findings.etcd import of_endpoints
 from quaestor_actors.cli.findings.etcd_risks import describe_space, find_risks
 from quaestor_actors.cli.server_options import parsed_address
+from quaestor_actors.core.etcd.space import describe_built_in_shortage
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.operator.diagnosis import Finding, Severity
 from quaestor_actors.core.peers.host_watch import majority_of, names
@@ -122,7 +123,14 @@ def _of_store(shown: Mapping[str, Any]) -> Iterator[Finding]:
             )
         endpoints = tuple(parsed_address(each) for each in shown["endpoints"])
         yield from of_endpoints(endpoints, tls)
-        yield from find_risks(StoreSpec(endpoints=endpoints, use_tls=tls is not None, tls=tls or ClientTls()), None)
+        spec = StoreSpec(
+            endpoints=endpoints,
+            use_tls=tls is not None,
+            tls=tls or ClientTls(),
+            user=shown.get("user"),
+            password_file=shown.get("password_file"),
+        )
+        yield from find_risks(spec, None)
 
 
 def of_own_etcd(store: StoreView) -> Iterator[Finding]:
@@ -142,7 +150,7 @@ def of_own_etcd(store: StoreView) -> Iterator[Finding]:
             where=store.name,
             remedy="start a service there, or name another host instead, in `hosts` of all services",
         )
-    yield from describe_space(store.space, is_kept=True, where=store.name)
+    yield from describe_space(store.space, describe_built_in_shortage(store.space), where=store.name)
     if count and count % 2 == 0:
         yield Finding(
             check="etcd",

@@ -18,6 +18,8 @@ WARNING_SHARE: Final = 0.8
 
 KEPT_REMEDY: Final = "delete data, or raise its --quota-backend-bytes"
 """quaestor compacts and defragments an etcd that it keeps, and clears its alarm."""
+BUILT_IN_REMEDY: Final = "delete data of its shared states"
+"""The etcd of the peers daemon takes no arguments."""
 OTHER_REMEDY: Final = "compact and defragment it, or raise its --quota-backend-bytes"
 ALARM_REMEDY: Final = "run `etcdctl alarm disarm`"
 
@@ -89,6 +91,12 @@ def describe_shortage(space: Space, *, is_kept: bool) -> tuple[str, str] | None:
     quota = f", with a quota of {_size(space.quota_bytes)}" if space.quota_bytes else ""
     remedy = KEPT_REMEDY if is_kept else OTHER_REMEDY + (f"; then {ALARM_REMEDY}" if space.has_alarm else "")
     return f"etcd's database {state}: {sizes}{quota}", remedy
+
+
+def describe_built_in_shortage(space: Space | None) -> tuple[str, str] | None:
+    """Return the same for an etcd that the peers daemon keeps."""
+    shortage = None if space is None else describe_shortage(space, is_kept=True)
+    return None if shortage is None else (shortage[0], BUILT_IN_REMEDY)
 
 
 def _size(count: int) -> str:
