@@ -92,7 +92,7 @@ def _floating(agent: AgentSection, hosts: Hosts, *, has_etcd: bool, report: Repo
         report.fault(entry.key, f"the built-in {LOAD_BALANCER} cannot float; pin it with hosts, or remove this")
     if not has_etcd:
         message = (
-            f"needs a {KEY_VALUE_STORE} agent, as etcd assigns floating members to hosts; add one, or use hosts instead"
+            "needs etcd, which assigns floating members to hosts; set etcd: true in clusterConfig, or use hosts instead"
         )
         report.fault(entry.key, message)
     inner = read_section(entry.node, FloatingKeys, report=report, place=entry.value)

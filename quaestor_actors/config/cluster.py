@@ -34,6 +34,7 @@ from quaestor_actors.config.checks.registered_host import registered_host, warn_
 from quaestor_actors.config.checks.supervision import check_auto_shutdown, check_supervision
 from quaestor_actors.config.digest import digest_of
 from quaestor_actors.config.env_files import EnvFiles
+from quaestor_actors.config.etcd_data import DataPlaces
 from quaestor_actors.config.files import ConfigFiles, FormerFiles
 from quaestor_actors.config.hosts import Hosts, read_hosts
 from quaestor_actors.config.includes import Included, read_includes
@@ -47,6 +48,7 @@ from quaestor_actors.config.loaded import LoadedCluster
 from quaestor_actors.config.managed_etcd import EtcdAgent, read_etcd_agent, with_derived_arguments
 from quaestor_actors.config.metrics import read_metrics
 from quaestor_actors.config.notify import read_notify
+from quaestor_actors.config.own_etcd import with_own_etcd
 from quaestor_actors.config.step_digest import compute_step_digest
 from quaestor_actors.config.store import check_store_keys, store_spec, warn_of_other_stores
 from quaestor_actors.config.yaml.report import Place, Report, place_of
@@ -171,7 +173,8 @@ def load_cluster(
         report=report,
     )
     included = read_includes(entries.get("include"), files, environ=environ, report=report)
-    agents = agents_on_hosts(_managed_agents(entries, included, report), context.hosts, report)
+    agents = with_own_etcd(_managed_agents(entries, included, report), section, context.hosts, report)
+    agents = agents_on_hosts(agents, context.hosts, report)
     types = [agent.agent_type for agent in agents]
     actors = read_actors(section, context.hosts, agent_types=types, folder=folder, links=files.links, report=report)
     etcd = _etcd(agents, context)
@@ -230,7 +233,10 @@ def _digest(files: ConfigFiles, read: list[Path]) -> str:
 
 def _etcd(agents: tuple[AgentSection, ...], context: _Context) -> EtcdAgent | None:
     agent = next((agent for agent in agents if agent.agent_type == KEY_VALUE_STORE), None)
-    return None if agent is None else read_etcd_agent(agent, context.report, own=context.hosts.own)
+    if agent is None:
+        return None
+    places = DataPlaces(cluster=context.cluster, directory=context.folder, environ=context.environ)
+    return read_etcd_agent(agent, places, context.report, own=context.hosts.own)
 
 
 def _builtin_balancer(
@@ -431,6 +437,8 @@ def _spec(
         # The balancer never completes. As a significant agent it would block `autoShutdown` for ever.
         return replace(agent_spec(agent, process_count=count, environ=environ), significant=False)
     tls = check_client_tls(agent, authorities=context.authorities, folder=folder, report=report)
+    if etcd is not None and agent.has_cookie_tls:
+        tls = etcd.cookie_tls
     if not agent.is_here:
         return agent_spec(agent, process_count=count, environ=environ, tls=tls)
     check_user(agent, report)
@@ -457,9 +465,7 @@ def _spec(
     if (risk := describe_risk(spec)) is not None:
         report.warn(agent.section.place_of("executablePath"), "; ".join(risk))
     if etcd is not None and agent is etcd.agent:
-        spec = with_derived_arguments(
-            etcd, spec, cluster=context.cluster, folder=folder, environ=environ, report=report
-        )
+        spec = with_derived_arguments(etcd, spec, cluster=context.cluster, report=report)
         check_etcd_certificates(spec, agent.section.place_of("commandLineArguments"), report)
     return spec
 

@@ -1,15 +1,14 @@
 """Derives the arguments of an etcd that the cluster runs itself, from the list of its hosts.
 
 There are three kinds of KeyValueStore agents: an external etcd (`processCount: 0`), an executable that is started
-exactly as it is written, and an etcd whose arguments are derived here (without `executablePath`, or with `hosts`).
+exactly as it is written, and an etcd whose arguments are derived here (without `executablePath`, with `hosts`, or with
+the data of such an etcd). `clusterConfig.etcd` stands for an agent of the third kind.
 """
 
 from __future__ import annotations
 
-import os
 import shlex
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.ports import Claim, check_port_count
@@ -20,6 +19,7 @@ from quaestor_actors.config.checks.this_host import (
     own_address,
     own_host,
 )
+from quaestor_actors.config.etcd_data import DataPlaces, check_data_directory, means_derived_data
 from quaestor_actors.config.keys.agents import AgentSection
 from quaestor_actors.config.store import (
     DEFAULT_PORT,
@@ -30,16 +30,23 @@ from quaestor_actors.config.store import (
     without_duplicates,
 )
 from quaestor_actors.core.etcd.faults import careful_arguments
-from quaestor_actors.core.etcd.flags import DERIVED, EtcdListener, EtcdMember, etcd_arguments, flag_of, flags_of
-from quaestor_actors.core.etcd.history import own_arguments
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.core.etcd.flags import (
+    AUTHORITY_FILE,
+    DERIVED,
+    HOST_FILE,
+    EtcdListener,
+    EtcdMember,
+    build_tls_arguments,
+    etcd_arguments,
+    flag_of,
+    flags_of,
+)
+from quaestor_actors.core.etcd.upkeep import own_arguments
+from quaestor_actors.core.location import ClientTls
 from quaestor_actors.files.etcd_program import version_of
-from quaestor_actors.files.paths import absolute, is_folder, require_answer
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from quaestor_actors.config.yaml.report import Place, Report
+    from quaestor_actors.config.yaml.report import Report
     from quaestor_actors.core.spec import AgentSpec, HostSpec
 
 _LOOPBACK: Final = "127.0.0.1"
@@ -65,6 +72,16 @@ class EtcdAgent:
     ports: tuple[int, ...]
     """The ports for clients."""
     peer_port: int
+    data_directory: str
+    """Absolute path; empty: the cluster derives none."""
+
+    @property
+    def cookie_tls(self) -> ClientTls:
+        """The files with which this host connects to the etcd of `clusterConfig.etcd`. The launcher writes them."""
+        directory = self.data_directory
+        return ClientTls(
+            ca_certificate_file=f"{directory}/{AUTHORITY_FILE}", client_certificate=f"{directory}/{HOST_FILE}"
+        )
 
     @property
     def has_hosts(self) -> bool:
@@ -96,17 +113,22 @@ class EtcdAgent:
         return [Claim(owner=owner, host_name=self.address, port=port, place=place) for port, place in claimed]
 
 
-def read_etcd_agent(agent: AgentSection, report: Report, *, own: HostSpec | None = None) -> EtcdAgent:
-    """Return the KeyValueStore agent of a cluster; report the faults in its hosts and ports.
+def read_etcd_agent(
+    agent: AgentSection, places: DataPlaces, report: Report, *, own: HostSpec | None = None
+) -> EtcdAgent:
+    """Return the KeyValueStore agent of a cluster; report the faults in its hosts, ports and data directory.
 
     Args:
         agent: the agent; it has no members if it is pinned to other hosts.
+        places: for its data.
         report: takes the faults and warnings.
         own: this machine among the cluster's hosts, if it has any.
     """
     section, keys = agent.section, agent.section.keys
     is_managed = keys.process_count > 0
-    is_derived = is_managed and ("executablePath" not in section.entries or bool(keys.hosts))
+    ports = keys.ports or (DEFAULT_PORT,)
+    is_written = "executablePath" in section.entries and not keys.hosts and not agent.has_cookie_tls
+    is_derived = is_managed and (not is_written or means_derived_data(agent, places, ports[0]))
     check_hosts(agent, report)
     if is_derived and keys.process_count != 1:
         message = "one host runs one etcd; set this to 1, and name the other hosts in `hosts`"
@@ -119,7 +141,7 @@ def read_etcd_agent(agent: AgentSection, report: Report, *, own: HostSpec | None
         why = "without hosts, executablePath is started as it is written" if is_managed else "processCount is 0"
         for key in OF_MEMBERS & section.entries.keys():
             report.warn(section.entries[key].key, f"has no effect; {why}")
-    ports = keys.ports or (DEFAULT_PORT,)
+    has_directory = is_derived or agent.has_cookie_tls
     host_name, address = _own(agent, own, report) if is_derived else (keys.host_name, keys.host_name)
     return EtcdAgent(
         agent=agent,
@@ -129,6 +151,7 @@ def read_etcd_agent(agent: AgentSection, report: Report, *, own: HostSpec | None
         address=address,
         ports=ports,
         peer_port=_peer_port(agent, ports[0], report) if is_derived else 0,
+        data_directory=check_data_directory(agent, places, ports[0], report) if has_directory else "",
     )
 
 
@@ -158,23 +181,13 @@ def _peer_port(agent: AgentSection, port: int, report: Report) -> int:
     return section.keys.peer_port or min(port + 1, _HIGHEST_PORT)
 
 
-def with_derived_arguments(
-    etcd: EtcdAgent,
-    spec: AgentSpec,
-    *,
-    cluster: str,
-    folder: Path,
-    environ: Mapping[str, str],
-    report: Report,
-) -> AgentSpec:
+def with_derived_arguments(etcd: EtcdAgent, spec: AgentSpec, *, cluster: str, report: Report) -> AgentSpec:
     """Return the agent's specification with the derived address, ports and arguments; report impossible arguments.
 
     Args:
         etcd: the agent.
         spec: the specification as the file gives it.
         cluster: the name of the cluster.
-        folder: the folder in which relative paths start.
-        environ: the environment of this process.
         report: takes the faults.
     """
     if not etcd.is_managed:
@@ -183,12 +196,10 @@ def with_derived_arguments(
         return replace(spec, ports=etcd.ports) if spec.process_count == 1 else spec
     section = etcd.agent.section
     _check_arguments(etcd.agent, report)
-    where = _data_directory(
-        etcd.agent, cluster=cluster, port=etcd.ports[0], folder=folder, environ=environ, report=report
-    )
     version = () if spec.executable is None else version_of(spec.executable)
     others = (*careful_arguments(version, is_attended=False), *own_arguments(flags_of(shlex.split(spec.arguments))))
-    derived = shlex.join([*etcd_arguments(_member(etcd, where, cluster)), *others])
+    tls = build_tls_arguments(etcd.data_directory) if etcd.agent.has_cookie_tls else ()
+    derived = shlex.join([*etcd_arguments(_member(etcd, cluster)), *others, *tls])
     is_quorum_needed = section.keys.hosts and "startupWaitSeconds" not in section.entries
     return replace(
         spec,
@@ -197,10 +208,11 @@ def with_derived_arguments(
         # Of a repeated argument etcd takes the last one, so the user's argument wins.
         arguments=f"{derived} {spec.arguments}".rstrip(),
         startup_deadline_s=_QUORUM_WAIT_S if is_quorum_needed else spec.startup_deadline_s,
+        is_program_found="executablePath" not in section.entries,
     )
 
 
-def _member(etcd: EtcdAgent, data_directory: str, cluster: str) -> EtcdMember:
+def _member(etcd: EtcdAgent, cluster: str) -> EtcdMember:
     keys = etcd.agent.section.keys
     port = etcd.ports[0]
     clients = EtcdListener(host=etcd.host_name, address=etcd.address, port=port, use_tls=keys.use_tls)
@@ -209,12 +221,12 @@ def _member(etcd: EtcdAgent, data_directory: str, cluster: str) -> EtcdMember:
     else:
         # A single member only talks to itself. A public peer address would need certificates for nothing.
         own = etcd.address if etcd.address.startswith("127.") else _LOOPBACK
-        peers = EtcdListener(host=own, address=own, port=etcd.peer_port)
+        peers = EtcdListener(host=own, address=own, port=etcd.peer_port, use_tls=etcd.agent.has_cookie_tls)
     return EtcdMember(
         clients=clients,
         peers=peers,
         hosts=keys.hosts or (peers.host,),
-        data_directory=data_directory,
+        data_directory=etcd.data_directory,
         token=cluster,
     )
 
@@ -234,67 +246,8 @@ def _check_arguments(agent: AgentSection, report: Report) -> None:
     if "config-file" in given:
         message = "with --config-file etcd ignores all other arguments; name executablePath, and remove hosts"
         report.fault(section.place_of("commandLineArguments"), message)
-    if not keys.use_tls:
+    if not keys.use_tls or agent.has_cookie_tls:
         return
     needed = ["cert-file", "key-file", *(["peer-cert-file", "peer-key-file"] if keys.hosts else [])]
     if missing := [f"--{name}" for name in needed if name not in given]:
         report.fault(section.place_of("useTLS"), f"etcd needs {', '.join(missing)} in commandLineArguments")
-
-
-def _data_directory(
-    agent: AgentSection,
-    *,
-    cluster: str,
-    port: int,
-    folder: Path,
-    environ: Mapping[str, str],
-    report: Report,
-) -> str:
-    """Return the absolute path of the data; report a folder that etcd cannot create or use.
-
-    The default is not among the files of a run, because the data must survive a reboot.
-    """
-    section, keys = agent.section, agent.section.keys
-    if keys.data_directory is None:
-        if keys.user is not None and not section.broken & {"user", "dataDirectory"}:
-            message = f"needs dataDirectory, a directory that {keys.user} can write"
-            report.fault(section.place_of("user"), message)
-        place, state = agent.type_place, _state_directory(environ)
-        if state is None:
-            report.fault(place, "needs dataDirectory, as this user has no home directory")
-            return ""
-        path = state / "quaestor" / cluster / f"etcd-{port}"
-    else:
-        path = Path(absolute(folder / keys.data_directory))
-        place = section.place_of("dataDirectory")
-    if keys.user is None:
-        _check_writable(path, place=place, report=report)
-    return str(path)
-
-
-def _state_directory(environ: Mapping[str, str]) -> Path | None:
-    """Return the folder for this user's lasting data; None: the user has no home directory, as in some containers."""
-    if os.geteuid() == 0:
-        return Path("/var/lib")
-    if state := environ.get("XDG_STATE_HOME"):
-        return Path(state)
-    try:
-        return Path.home() / ".local" / "state"
-    except RuntimeError:
-        return None
-
-
-def _check_writable(path: Path, *, place: Place, report: Report) -> None:
-    """Report a path that is not a folder, or that this user can neither write nor create."""
-    try:
-        require_answer(path)
-    except UnresponsiveError as error:
-        report.lack(place, str(error))
-        return
-    # os.path.lexists, because Path.exists raises if a folder may not be entered.
-    nearest = next(each for each in (path, *path.parents) if os.path.lexists(each))
-    if not is_folder(nearest):
-        report.lack(place, f"{nearest} is not a directory, and etcd needs {path}; name another dataDirectory")
-    elif not os.access(nearest, os.W_OK | os.X_OK):
-        message = f"this user cannot write {nearest}, and etcd needs {path}; name another dataDirectory"
-        report.lack(place, message)

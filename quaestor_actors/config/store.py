@@ -60,7 +60,9 @@ def check_hosts(agent: AgentSection, report: Report) -> None:
         report.fault(
             section.place_of("ports"), "with hosts there is one port, the same on all hosts; remove the others"
         )
-    if len(hosts) % 2 == 0:
+    # `clusterConfig.etcd` takes all hosts, so that the loss of a disk loses no data.
+    is_default = agent.has_cookie_tls and section.entries["hosts"].key == agent.type_place
+    if len(hosts) % 2 == 0 and not is_default:
         few = len(hosts) - 1
         message = f"{len(hosts)} hosts survive no more failures than {few}; name an odd number of hosts"
         report.warn(section.place_of("hosts"), message)

@@ -295,6 +295,8 @@ class AgentSpec:
     """How long a one-off step may run in a change; None: the default. A job has its limit in `job`."""
     step_digest: str = field(default="", compare=False)
     """Of a floating one-off step: equal on all hosts that share its run. Empty: the agent is no such step."""
+    is_program_found: bool = field(default=False, compare=False)
+    """Of etcd: the user has named no program, so each start chooses one, which need not be `executable`."""
 
     @property
     def is_builtin_balancer(self) -> bool:

@@ -15,14 +15,13 @@ from pathlib import Path
 from typing import NamedTuple, NoReturn
 
 from quaestor_actors.adapters.etcd.first_start import undo_unfinished_start
-from quaestor_actors.adapters.etcd.sockets import remove_dead_sockets
-from quaestor_actors.core.etcd.faults import careful_arguments
+from quaestor_actors.adapters.keeper.program import execute_etcd
+from quaestor_actors.core.etcd.flags import PREFIX
 from quaestor_actors.files import running_code
 from quaestor_actors.files.etcd_program import version_of
 
 ALONE_NAME = "etcd"
 """The name of the etcd for groups on this machine alone. Its files begin with that."""
-PREFIX = "ETCD_"
 
 ARGUMENTS = (
     *("--name=peers", f"--data-dir={ALONE_NAME}", "--initial-cluster=peers=unix://localhost:2"),
@@ -32,15 +31,6 @@ ARGUMENTS = (
     *("--heartbeat-interval=100", "--election-timeout=500"),
 )
 """The addresses are relative to the working directory. etcd wants a name and a number."""
-
-CHECKS = {"ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "true", "ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME": "1h"}
-"""etcd looks for damaged data at its start, and each hour. These are variables, because an etcd does not start with an
-argument that it does not know, and only mentions an unknown variable in its log."""
-NEW_CHECKS = {"ETCD_FEATURE_GATES": "InitialCorruptCheck=true", "ETCD_CORRUPT_CHECK_TIME": "1h"}
-"""The same from 3.6 on, which does not start if it gets both."""
-NEW_SINCE = (3, 6)
-LOG = {"ETCD_LOGGER": "zap"}
-"""The form of the log that every later version has. 3.4 has another one by default."""
 
 
 class EtcdPlan(NamedTuple):
@@ -137,13 +127,8 @@ def become(program: str, arguments: Iterable[str], *, checks: bool = True) -> No
     """
     # Variables such as ETCD_DATA_DIR are meant for another etcd.
     environment = {name: value for name, value in os.environ.items() if not name.startswith(PREFIX)}
-    version = version_of(program)
-    command = [program, *arguments, "--log-level=warn", *careful_arguments(version, is_attended=True)]
-    environment |= LOG
-    if checks:
-        environment |= NEW_CHECKS if version >= NEW_SINCE else CHECKS
-    remove_dead_sockets(command)
-    os.execve(program, command, environment)  # noqa: S606 - it needs no shell
+    command = [*arguments, "--log-level=warn"]
+    execute_etcd(program, version_of(program), command, environment, checks=checks, is_attended=True)
 
 
 if __name__ == "__main__":

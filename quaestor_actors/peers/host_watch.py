@@ -7,8 +7,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from quaestor_actors.adapters.etcd.store_thread import Spawner
+from quaestor_actors.core.etcd.majority import lack_of_majority
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.peers.host_watch import HostState, WatchedHost, lack_of_majority, looked
+from quaestor_actors.core.peers.host_watch import HostState, WatchedHost, looked
 from quaestor_actors.peers.group_session import GroupSession
 from quaestor_actors.peers.links import Link
 from quaestor_actors.peers.records import Records

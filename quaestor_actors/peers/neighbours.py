@@ -51,7 +51,7 @@ class Neighbours:
         if (link := self._links.get(plan)) is None:
             handlers = {"Deliver": self._deliver}
             if cluster is not None:
-                handlers |= {"Hello": cluster.hello, "Admit": cluster.admit}
+                handlers |= {"Hello": cluster.hello, "Admit": cluster.admit, "Defragment": cluster.defragment}
             link = self._links[plan] = Link(plan, handlers)
         if cluster is not None and store.hosts is not None:
             cluster.hosts = store.hosts.names
@@ -59,9 +59,7 @@ class Neighbours:
             await link.open()
         except OperationError as error:
             raise UnusableMessageError(str(error)) from error
-        if cluster is not None:
-            cluster.link = link
-        if cluster is not None and store.hosts is not None and (lack := cluster.start(store.hosts, store.cookie_file)):
+        if cluster is not None and store.hosts is not None and (lack := cluster.start(store.hosts, link)):
             raise UnusableMessageError(lack)
         return link
 

@@ -15,17 +15,21 @@ import time
 from pathlib import Path
 
 from quaestor_actors import system_calls
+from quaestor_actors.adapters.etcd.members import EtcdMembers
 from quaestor_actors.adapters.etcd.program import choose_etcd
+from quaestor_actors.adapters.keeper.care import EtcdCare
 from quaestor_actors.adapters.machine.disk_faults import fault_of
 from quaestor_actors.adapters.output.rotation import LogRotationError, rotate
 from quaestor_actors.core.etcd.choice import NoEtcdError
+from quaestor_actors.core.etcd.upkeep import UpkeepRules
 from quaestor_actors.core.location import UNIX_SCHEME
 from quaestor_actors.core.spec import StoreSpec
-from quaestor_actors.peers.etcd_care import EtcdCare
 from quaestor_actors.peers.etcd_process import ALONE, EtcdPlan, spawn_etcd
 
 SPEC = StoreSpec(endpoints=((f"{UNIX_SCHEME}localhost:1", 0),))
 """The address is relative to the daemon's folder, which is its working directory. etcd wants a name and a number."""
+
+RULES = UpkeepRules(is_attended=True)
 
 RESTART_S = 0.1
 """The pause before a new start. It doubles each time that etcd ends soon, up to `MOST_RESTART_S`."""
@@ -54,7 +58,9 @@ class OwnEtcd:
         """
         self.plan = plan
         """The next start follows it."""
-        self._care = EtcdCare(plan.name, spec, self.restart)
+        self.store = EtcdMembers(spec, environ={}, log=logging.getLogger("etcd.care"))
+        self.care = EtcdCare(self.store, RULES)
+        self._caring: asyncio.Task[None] | None = None
         self._pid = pid
         self._pidfd: int | None = None
         """Signals go by this: if the daemon's parent reaps etcd, its pid is free before the daemon knows."""
@@ -120,7 +126,6 @@ class OwnEtcd:
             with contextlib.suppress(ChildProcessError):
                 code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
         self._pid = None
-        self._care.note_end()
         if not self._is_stopping:
             was_killed = f"it was ended by {signal.Signals(-code).name}" if code < 0 else ""
             self._restart(was_killed or f"it has ended{_last_error(self._log_file)}")
@@ -148,15 +153,20 @@ class OwnEtcd:
         # On a full disk it stays as it is.
         with contextlib.suppress(LogRotationError):
             rotate(self._log_file, max_bytes=LOG_BYTES, files=1)
-        if self._pid is not None:
-            self._care.go_on()
+        if self._caring is None and self._pid is not None:
+            self._caring = asyncio.get_running_loop().create_task(self.care.run())
+        elif self._caring is not None and self._caring.done():
+            # It ends only with an error.
+            self._caring.result()
 
     async def stop(self) -> None:
         """Stop etcd, and wait for its end."""
         self._is_stopping = True
         if self._restarting is not None:
             self._restarting.cancel()
-        await self._care.close()
+        if self._caring is not None:
+            self._caring.cancel()
+        await self.store.close()
         self._signal(signal.SIGTERM)
         end = time.monotonic() + STOP_S
         while self._pid is not None:

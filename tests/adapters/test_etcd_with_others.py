@@ -1,9 +1,10 @@
-"""The start of an etcd whose cluster partly runs already."""
+"""The start of an etcd whose cluster runs already, without keepers, as that of an earlier version does."""
 
 from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -15,16 +16,11 @@ from support.etcd import EtcdCluster, program, run_etcd
 from support.waiting import wait_until
 
 from quaestor_actors.adapters.etcd.wal import identity_in
-from quaestor_actors.adapters.members import etcd_start
+from quaestor_actors.adapters.members.etcd_start import StartOptions, build_start
 from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, etcd_arguments
 
 NEW = "127.0.0.2"
 HASTE = ("--unsafe-no-fsync", "--heartbeat-interval", "50", "--election-timeout", "500")
-
-
-def test__start_as_a_user__needs_no_installed_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(etcd_start, "__file__", str(tmp_path / "removed" / "etcd_start.py"))
-    assert etcd_start.command(["/bin/true"], user="nobody") == ["/bin/true"]
 
 
 @pytest.fixture
@@ -55,13 +51,9 @@ class Newcomer:
 
     @contextmanager
     def run(self) -> Iterator[subprocess.Popen[bytes]]:
-        with self.log.open("wb") as log:
-            process = subprocess.Popen(
-                etcd_start.command(self.command, user=None),
-                stdout=log,
-                stderr=log,
-                env={**os.environ, "http_proxy": "x"},
-            )
+        with self.log.open("ab") as log:
+            command, environment = build_start(self.command, {**os.environ, "http_proxy": "x"}, StartOptions())
+            process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
         try:
             yield process
         finally:
@@ -85,14 +77,14 @@ def add(cluster: EtcdCluster, new: Newcomer) -> None:
     wait_until(is_added, 20, "etcd to add the member")
 
 
-def has_joined(cluster: EtcdCluster) -> bool:
+def has_joined(cluster: EtcdCluster, size: int = 3) -> bool:
     """Return whether all members have names, by the URL for peers, which answers without a quorum."""
     try:
         with urlopen(f"http://127.0.0.1:{cluster.nodes[0].plan.peer_port}/members", timeout=5) as answer:
             members = json.load(answer)
     except OSError:
         return False
-    return len(members) == 3 and all(one.get("clientURLs") for one in members)
+    return len(members) == size and all(one.get("clientURLs") for one in members)
 
 
 @pytest.mark.long
@@ -112,57 +104,77 @@ def test__added_member__joins_and_later_starts_with_its_data(cluster: EtcdCluste
     assert identity_in(new.data / "member" / "wal") == identity
 
 
-def test__member_that_was_not_added__names_the_remedy(cluster: EtcdCluster, tmp_path: Path) -> None:
+def test__host_that_the_others_do_not_name__waits_and_says_so(cluster: EtcdCluster, tmp_path: Path) -> None:
     new = Newcomer(cluster, tmp_path)
-    with new.run() as process:
-        assert process.wait(20) == 1
-    assert f"etcdctl member add {NEW}" in new.log.read_text()
-    assert not new.data.exists()
-
-
-def test__member_that_has_lost_its_data__names_the_remedy(cluster: EtcdCluster, tmp_path: Path) -> None:
-    new = Newcomer(cluster, tmp_path)
-    add(cluster, new)
     with new.run():
-        wait_until(lambda: has_joined(cluster), 20, "the new member")
-    new.data.rename(tmp_path / "lost")
-    with new.run() as process:
-        assert process.wait(20) == 1
-    assert "its data are gone; replace it: etcdctl member remove" in new.log.read_text()
+        new.expect("names other hosts")
+    assert new.url not in cluster.ctl("member", "list")
+    assert not (new.data / "member" / "wal").exists()
 
 
-def test__member_that_was_removed_and_added__joins_again_and_keeps_its_old_data_aside(
+@pytest.mark.long
+def test__member_that_has_lost_its_data__waits_for_the_others_and_joins_as_a_new_one(
     cluster: EtcdCluster, tmp_path: Path
 ) -> None:
     new = Newcomer(cluster, tmp_path)
     add(cluster, new)
     with new.run():
         wait_until(lambda: has_joined(cluster), 20, "the new member")
-    (line,) = (line for line in cluster.ctl("member", "list").splitlines() if new.url in line)
-    cluster.ctl("member", "remove", line.partition(",")[0])
-    with new.run() as process:
-        assert process.wait(20) == 1
-    assert "add it there: etcdctl member add" in new.log.read_text()
-    add(cluster, new)
-    with new.run():
-        wait_until(lambda: has_joined(cluster), 20, "the new member")
-    assert (new.data / "member.unused-1" / "wal").exists()
-
-
-def test__member_that_founded_a_cluster_without_answers__joins_at_its_next_start(
-    cluster: EtcdCluster, tmp_path: Path
-) -> None:
-    new = Newcomer(cluster, tmp_path)
-    add(cluster, new)
+    before = identity_in(new.data / "member" / "wal")
+    # The database alone is no data.
+    shutil.rmtree(new.data / "member" / "wal")
     cluster.kill()
     with new.run():
-        wait_until((new.data / "member" / "wal").exists, 20, "its data")
-    for node in cluster.nodes:
-        node.start()
-    cluster.expect_ready()
+        new.expect("the first start needs all hosts at once")
+        for node in cluster.nodes:
+            node.start()
+        wait_until(lambda: identity_in(new.data / "member" / "wal") not in {None, before}, 20, "another member")
+        wait_until(lambda: has_joined(cluster), 20, "the new member")
+    assert (new.data / "member.unused-1" / "snap" / "db").exists()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("file", ["snap/db", "wal/0000000000000000-0000000000000000.wal"])
+def test__member_with_a_damaged_file__joins_as_a_new_one(cluster: EtcdCluster, tmp_path: Path, file: str) -> None:
+    new = Newcomer(cluster, tmp_path)
+    add(cluster, new)
     with new.run():
         wait_until(lambda: has_joined(cluster), 20, "the new member")
-    assert (new.data / "member.unused-1" / "wal").exists()
+    with (new.data / "member" / file).open("r+b") as stream:
+        stream.seek(0 if file == "snap/db" else 300)
+        stream.write(b"damage" * (2000 if file == "snap/db" else 2))
+    with new.run() as process:
+        assert process.wait(20)
+    with new.run():
+        new.expect("starts again as a new member")
+        wait_until(lambda: new.log.read_text().count("starts etcd") == 3 and has_joined(cluster), 20, "the new member")
+
+
+@pytest.mark.long
+def test__second_member_that_was_added_by_hand__joins_without_a_majority(tmp_path: Path) -> None:
+    with run_etcd(tmp_path) as cluster:
+        new = Newcomer(cluster, tmp_path)
+        cluster.ctl("member", "add", "new", f"--peer-urls={new.url}")
+        with new.run():
+            wait_until(lambda: has_joined(cluster, 2), 20, "the new member")
+
+
+@pytest.mark.long
+def test__etcd_with_users__names_the_commands_and_takes_the_place_that_they_make(
+    cluster: EtcdCluster, tmp_path: Path
+) -> None:
+    new = Newcomer(cluster, tmp_path)
+    add(cluster, new)
+    with new.run():
+        wait_until(lambda: has_joined(cluster), 20, "the new member")
+    shutil.rmtree(new.data)
+    cluster.ctl("user", "add", "root:secret")
+    cluster.ctl("auth", "enable")
+    with new.run():
+        new.expect("as etcd's user root, run: ")
+        for command in new.log.read_text().rpartition("run: ")[2].split(", then "):
+            cluster.ctl("--user=root:secret", *command.split()[1:])
+        wait_until(lambda: has_joined(cluster), 20, "the new member")
 
 
 @pytest.mark.parametrize("content", [b"", b"no log", b"\xff" * 5000, bytes(64)])

@@ -1,20 +1,20 @@
-"""Real clusters that run the etcd of the package themselves, alone and over several hosts."""
+"""Real clusters that run the etcd of the package themselves, on one host."""
 
 from __future__ import annotations
 
-import json
 import re
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import psutil
 import pytest
 from support.certificates import Authority
-from support.cluster import Cluster, make_cluster
+from support.cluster import Cluster
 from support.etcd import program
 from support.ports import free_port
 from support.waiting import wait_until
+
+from quaestor_actors.adapters.keeper.program import SETTINGS
 
 # The tests lose no power, and need a leader in a tenth of the usual time.
 HASTE = "--unsafe-no-fsync --heartbeat-interval 20 --election-timeout 200 --log-level warn"
@@ -57,19 +57,6 @@ class Etcd:
 @pytest.fixture
 def etcd(cluster: Cluster) -> Etcd:
     return Etcd(cluster)
-
-
-@pytest.fixture
-def hosts(tmp_path: Path) -> Iterator[list[Cluster]]:
-    """Yield three clusters on three addresses of this machine, as if on three hosts."""
-    made = []
-    for number in range(3):
-        folder = tmp_path / str(number)
-        folder.mkdir()
-        made.append(make_cluster(folder))
-    yield made
-    for cluster in made:
-        cluster.clean_up()
 
 
 def workers(cluster: Cluster) -> str:
@@ -147,7 +134,7 @@ def test__variables_of_another_etcd__do_not_reach_ours(cluster: Cluster, etcd: E
     cluster.environment_extra |= {f"ETCD_{flag.upper().replace('-', '_')}": "1" for flag in flags}
     etcd.configure("environmentVariables: {ETCD_MAX_TXN_OPS: '200'}")
     cluster.launch()
-    assert {name for name in etcd.process.environ() if name.startswith("ETCD_")} == {"ETCD_MAX_TXN_OPS"}
+    assert {name for name in etcd.process.environ() if name.startswith("ETCD_")} == {"ETCD_MAX_TXN_OPS", *SETTINGS}
 
 
 def test__variable_beside_the_same_argument_of_the_user__does_not_reach_it(cluster: Cluster, etcd: Etcd) -> None:
@@ -165,34 +152,6 @@ def test__variable_beside_the_same_argument_of_the_user__does_not_reach_it(clust
     )
     cluster.launch()
     assert {name for name in etcd.process.environ() if name.startswith("ETCD_")} == {"ETCD_MAX_TXN_OPS"}
-
-
-@pytest.mark.long
-def test__three_hosts__form_one_etcd(hosts: list[Cluster]) -> None:
-    names = [f"127.0.0.{number}" for number in (1, 2, 3)]
-    port, peer_port = free_port(), free_port()
-    for cluster, name in zip(hosts, names, strict=True):
-        cluster.write(
-            f"""
-  - agentType: KeyValueStore
-    hosts: [{", ".join(names)}]
-    hostName: {name}
-    ports: [{port}]
-    peerPort: {peer_port}
-    dataDirectory: data
-    commandLineArguments: "{HASTE}"
-"""
-        )
-        # The first one serves only when the second one has started.
-        cluster.launch(wait_for="starting")
-    for cluster in hosts:
-        cluster.wait_for_member("KeyValueStore/1", "serving")
-    endpoints = ",".join(f"{name}:{port}" for name in names)
-    command = [str(program("etcdctl")), "--endpoints", endpoints, "endpoint", "status", "-w", "json"]
-    answer = subprocess.run(command, capture_output=True, text=True, timeout=CTL_TIMEOUT_S, check=True)
-    found = [status["Status"]["header"] for status in json.loads(answer.stdout)]
-    assert len({header["cluster_id"] for header in found}) == 1
-    assert len({header["member_id"] for header in found}) == 3
 
 
 @pytest.mark.long

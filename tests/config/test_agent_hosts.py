@@ -101,8 +101,8 @@ def test__hosts_of_agents__without_hosts_of_the_cluster__are_faults(tmp_path: Pa
 def test__floating__needs_etcd_and_excludes_etcd_and_the_balancer(tmp_path: Path) -> None:
     (fault,) = complaints(tmp_path, agent("A", "floating: {}"))
     assert fault == (
-        "agents[0].floating: needs a KeyValueStore agent, as etcd assigns floating members to hosts; "
-        "add one, or use hosts instead"
+        "agents[0].floating: needs etcd, which assigns floating members to hosts; "
+        "set etcd: true in clusterConfig, or use hosts instead"
     )
     agents = "- {agentType: KeyValueStore, processCount: 0, floating: {}}\n- {agentType: LoadBalancer, floating: {}}\n"
     assert complaints(tmp_path, agents) == [

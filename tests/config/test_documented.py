@@ -14,6 +14,7 @@ from quaestor_actors.config.keys.models import (
     ApiKeys,
     ClusterKeys,
     DnsKeys,
+    EtcdKeys,
     FloatingKeys,
     HostKeys,
     Keys,
@@ -29,6 +30,7 @@ REFERENCE = Path(__file__).parents[2] / "docs" / "configuration.md"
 
 SECTIONS: dict[str, tuple[type[Keys], ...]] = {
     "clusterConfig": (ClusterKeys, HostKeys, MetricsKeys),
+    "etcd": (EtcdKeys,),
     "api": (ApiKeys,),
     "notify": (NotifyKeys, WebhookKeys, MailKeys),
     "actors": (ActorKeys,),

@@ -29,6 +29,7 @@ from quaestor_actors.config.keys.models import (
     ApiKeys,
     ClusterKeys,
     DnsKeys,
+    EtcdKeys,
     FloatingKeys,
     HostKeys,
     Keys,
@@ -84,6 +85,7 @@ PLACES: dict[type[Keys], tuple[Any, ...]] = {
     NotifyKeys: ("clusterConfig", "notify", "n"),
     WebhookKeys: ("clusterConfig", "notify", "w", "webhook"),
     MailKeys: ("clusterConfig", "notify", "m", "mail"),
+    EtcdKeys: ("clusterConfig", "etcd"),
     AgentKeys: ("agents", 0),
     FloatingKeys: ("agents", 2, "floating"),
     LoadBalancerKeys: ("loadBalancerConfig",),
@@ -108,6 +110,7 @@ VALUES: dict[str, list[Any]] = {
     "domain": ["services.internal"],
     "endpoints": [["10.0.0.9:2379"]],
     "envFile": ["variables"],
+    "etcd": [True],
     "failedChange": ["pause"],
     "from": ["x@y"],
     "hosts": [{"a1": {"address": "127.0.0.1"}}, ["a1"]],
@@ -154,7 +157,7 @@ UNREAD: dict[str, str] = {}
 """Fields of specifications that no code reads by design, each with the reason."""
 
 
-NOT_NAMED = {"agentType", "dataDirectory", "peerPort"}
+NOT_NAMED = {"agentType", "dataDirectory", "peerPort", "etcd"}
 """Keys that `quaestor plan` does not name: the name of an agent, and parts of etcd's arguments."""
 
 
@@ -181,6 +184,10 @@ def specification(folder: Path, kind: type[Keys], keys: dict[str, Any]) -> Clust
     """Load the file with these keys in a mapping of a kind; None: it has a fault."""
     is_balancers = PLACES[kind][0] == "loadBalancerConfig"
     file = copy.deepcopy(BALANCER_FILE if is_balancers else FILE)
+    if kind is EtcdKeys or "etcd" in keys:
+        file["clusterConfig"]["etcd"] = {}
+        del file["agents"][1]
+        file["clusterConfig"]["hosts"]["a2"]["address"] = "127.0.0.2"
     place = ("agents", 1) if kind is AgentKeys and keys.keys() & (OF_CLIENTS | OF_MEMBERS) - {"hosts"} else PLACES[kind]
     reduce(lambda part, step: part[step], place, file).update(keys)
     (folder / (LOAD_BALANCER_FILE if is_balancers else CLUSTER_FILE)).write_text(json.dumps(file))
@@ -208,6 +215,9 @@ def test__every_key__changes_the_specification_and_is_named_in_plans(
     value, other = next(((value, spec) for value, spec in others if spec != first), (None, None))
     assert other is not None, f"{key} is accepted, but does not change the specification"
     named = {part: after for name, _, after in differences(first, other) for part in name.split(".")}
+    if kind is EtcdKeys and key == "port":
+        # A plan names the keys of the agent that `etcd` stands for.
+        named[key] = named["ports"][0]
     assert (key in named) is (key not in NOT_NAMED), f"give {key} its name in core/operator/differences.py"
     if isinstance(value, int | float) and key not in NOT_NAMED:
         assert named[key] == value, f"{key} has another unit in core/operator/differences.py"

@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
-from quaestor_actors.core.etcd.flags import DERIVED, flags_of, is_derived, joining, without_variables_of_others
+from quaestor_actors.core.etcd.faults import UNATTENDED
+from quaestor_actors.core.etcd.flags import (
+    DERIVED,
+    chooses_own_start,
+    is_derived,
+    without_careful_arguments,
+    without_variables_of_others,
+)
 
 OURS = tuple(f"--{flag}=x" for flag in DERIVED)
 ENVIRONMENT = {"ETCD_NAME": "other", "ETCD_WAL_DIR": "/other", "ETCDCTL_API": "3", "PATH": "/bin"}
@@ -19,8 +26,11 @@ def test__own_arguments__get_the_variables_that_they_do_not_override() -> None:
     assert without_variables_of_others(arguments, ENVIRONMENT).keys() == {"ETCD_WAL_DIR", "ETCDCTL_API", "PATH"}
 
 
-def test__joining__changes_derived_arguments_and_keeps_those_of_the_user() -> None:
-    arguments = joining((*OURS, "--initial-cluster-token=mine"), initial_cluster="a=b")
-    assert arguments[-1] == "--initial-cluster-token=mine"
-    found = flags_of(arguments)
-    assert (found["initial-cluster"], found["initial-cluster-state"], found["name"]) == ("a=b", "existing", "x")
+def test__state_among_the_arguments_of_the_user__decides_the_start() -> None:
+    assert not chooses_own_start((*OURS, "--log-level", "warn"))
+    assert chooses_own_start((*OURS, "--initial-cluster-state", "existing"))
+
+
+def test__careful_arguments__are_removed_only_where_the_configuration_has_put_them() -> None:
+    assert without_careful_arguments((*OURS, *UNATTENDED, "--debug")) == (*OURS, "--debug")
+    assert without_careful_arguments((*OURS, "--debug", *UNATTENDED)) == (*OURS, "--debug", *UNATTENDED)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.peers.host_watch import HostState, WatchedHost, lack_of_majority, looked
+from quaestor_actors.core.etcd.majority import lack_of_majority
+from quaestor_actors.core.peers.host_watch import HostState, WatchedHost, looked
 
 SERVES, LOST, WAITS = HostState.SERVES, HostState.LOST, HostState.WAITS
 

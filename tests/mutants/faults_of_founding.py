@@ -4,40 +4,40 @@ from __future__ import annotations
 
 from mutants.planting import Fault
 
-_HOSTS = ("tests/core/test_peers_hosts.py", "tests/core/test_peers_hosts_model.py")
+_HOSTS = ("tests/core/test_etcd_founding.py", "tests/core/test_etcd_founding_model.py")
 
 FAULTS_OF_FOUNDING = (
     Fault(
         name="hosts: a member that has forgotten everything takes its old place",
-        file="core/peers/host_members.py",
+        file="core/etcd/membership.py",
         old="return Admission() if is_expected and not own.client_urls",
         new="return Admission() if not own.client_urls",
         tests=_HOSTS,
     ),
     Fault(
         name="hosts: some of them found a cluster without the others",
-        file="core/peers/hosts.py",
+        file="core/etcd/founding.py",
         old="    if silent:\n",
         new="    if silent and not answers:\n",
         tests=_HOSTS,
     ),
     Fault(
         name="hosts: a founding that has failed is never given up",
-        file="core/peers/hosts.py",
+        file="core/etcd/founding.py",
         old="is_over = own.standing is Standing.FOUNDING and",
         new="is_over = own.standing is Standing.EMPTY and",
         tests=_HOSTS,
     ),
     Fault(
         name="hosts: a new disk founds the cluster of the old one",
-        file="core/peers/hosts.py",
-        old="if founders.get(address) == ticket and",
-        new="if address in founders and",
+        file="core/etcd/founding.py",
+        old="and founders.get(address) == ticket and",
+        new="and address in founders and",
         tests=_HOSTS,
     ),
     Fault(
         name="hosts: a new member whose answer was lost waits for a majority that needs it",
-        file="core/peers/hosts.py",
+        file="core/etcd/founding.py",
         old="if ticket in report.invited)",
         new="if ticket in report.hosts)",
         tests=_HOSTS,

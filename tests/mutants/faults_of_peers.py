@@ -95,7 +95,7 @@ FAULTS_OF_PEERS = (
     ),
     Fault(
         name="peers: half of the hosts count as a majority",
-        file="core/peers/host_watch.py",
+        file="core/etcd/majority.py",
         old="return hosts // 2 + 1",
         new="return (hosts + 1) // 2",
         tests=("tests/core/test_peers_host_watch.py",),

@@ -5,21 +5,21 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from itertools import count
 from pathlib import Path
 
 import pytest
 from support.etcd import EtcdCluster, EtcdNode, program, run_etcd
 
-from quaestor_actors.adapters.etcd.store import EtcdStore
+from quaestor_actors.adapters.etcd.members import EtcdMembers
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
+from quaestor_actors.adapters.keeper.care import EtcdCare
+from quaestor_actors.core.etcd import upkeep
 from quaestor_actors.core.etcd.faults import careful_arguments
 from quaestor_actors.core.store import Put, StoreError
 from quaestor_actors.files.etcd_program import version_of
-from quaestor_actors.peers import etcd_care
-from quaestor_actors.peers.etcd_care import EtcdCare
-from quaestor_actors.peers.etcd_process import ALONE_NAME
+from quaestor_actors.peers.own_etcd import RULES
 
 KILLS = 4
 WRITERS = 12
@@ -35,7 +35,7 @@ LOOKED_AT_ALL = etcdrpc.Compare(
 that was started without care has forgotten the change."""
 
 
-class SlowStore(EtcdStore):
+class SlowStore(EtcdMembers):
     """An `EtcdStore` whose changes keep the server busy for some time."""
 
     async def put_slowly(self, key: str) -> None:
@@ -81,12 +81,10 @@ async def write_until_killed(cluster: EtcdCluster, number: int) -> set[str]:
 
     async def attend(node: EtcdNode) -> None:
         """Do what the peers daemon of each host does."""
-        care = EtcdCare(ALONE_NAME, cluster.spec(endpoints=(node.endpoint,)), lambda: None)
-        while not is_killed.is_set():
-            care.go_on()
-            with suppress(TimeoutError):
-                await asyncio.wait_for(is_killed.wait(), LOOK_S)
-        await care.close()
+        async with connected(cluster, node) as store:
+            caring = asyncio.create_task(EtcdCare(store, RULES).run())
+            await is_killed.wait()
+            assert caring.cancel()
 
     await asyncio.gather(*map(write, range(WRITERS)), *map(attend, cluster.nodes))
     return confirmed
@@ -97,7 +95,7 @@ async def write_until_killed(cluster: EtcdCluster, number: int) -> set[str]:
 def test__a_server_is_killed_under_load__it_has_all_that_was_confirmed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
-    monkeypatch.setattr(etcd_care, "LOOK_S", LOOK_S)
+    monkeypatch.setattr(upkeep, "PAUSE_S", LOOK_S)
     arguments = careful_arguments(version_of(str(program("etcd"))), is_attended=True)
     with run_etcd(tmp_path, *arguments, size=size) as cluster:
         asyncio.run(fill(cluster))

@@ -134,7 +134,7 @@ def test__two_machines_with_new_disks__wait_until_an_operator_has_the_third_go_o
         host.boot()
     # Their former members may still be in the group: a lease begins anew when etcd gets another leader.
     others = [host.begin(f"new{host.number}", hosts=hosts.addresses) for host in hosts[1:]]
-    expect_trouble(hosts[1], "10.77.0.1:7170 has the groups' data, but no majority")
+    expect_trouble(hosts[1], "10.77.0.1:7170 has the data, but no majority")
     (hosts[0].folder / "etcd-7170" / "alone").touch()
     for member in others:
         member.expect(joined=...)

@@ -63,7 +63,7 @@ def test__host_with_another_cookie__is_named_as_the_reason(three: list[Groups], 
     hosts = [f"localhost:{port}" for port in ports()]
     for number, file in enumerate((cookie, write_cookie(tmp_path / "other"))):
         three[number].begin("shop", f"m{number}", hosts=hosts, this_host=hosts[number], cookie_file=str(file))
-    text = f"{hosts[1]} has another cookie: all hosts need the same cookie_file"
+    text = f"{hosts[1]} has another cookie: all hosts need the same one"
     wait_until(lambda: text in trouble(three[0]), what=text)
 
 

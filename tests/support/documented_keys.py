@@ -14,7 +14,7 @@ from support.cluster import ROOT
 PAGE = ROOT / "docs" / "configuration.md"
 MODULE = ROOT / "quaestor_actors" / "config" / "keys" / "descriptions.py"
 
-SECTIONS = ("clusterConfig", "api", "notify", "actors", "agents", "loadBalancerConfig")
+SECTIONS = ("clusterConfig", "etcd", "api", "notify", "actors", "agents", "loadBalancerConfig")
 
 _HEAD = '''"""What each key of the configuration means: the tables of docs/configuration.md, for editors.
 

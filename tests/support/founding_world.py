@@ -6,9 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import count
 
-from quaestor_actors.core.etcd.joining import ListedMember
-from quaestor_actors.core.peers.host_members import Admission, admission
-from quaestor_actors.core.peers.hosts import (
+from quaestor_actors.core.etcd.founding import (
     DiskState,
     HostReport,
     Silence,
@@ -17,6 +15,7 @@ from quaestor_actors.core.peers.hosts import (
     founding_token,
     next_step,
 )
+from quaestor_actors.core.etcd.membership import Admission, ListedMember, admission
 
 
 @dataclass
@@ -55,8 +54,9 @@ class SimHost:
 class FoundingWorld:
     """Hosts, and what must always be true of them."""
 
-    def __init__(self, hosts: int) -> None:
-        """Begin with empty disks."""
+    def __init__(self, hosts: int, *, has_daemons: bool = True) -> None:
+        """Begin with empty disks. Without daemons, as in a cluster, a running etcd does not tell its founders."""
+        self._has_daemons = has_daemons
         self._numbers = count(1)
         self.names = frozenset(f"h{number}" for number in range(hosts))
         """All hosts, as operators want them."""
@@ -81,17 +81,20 @@ class FoundingWorld:
         found = [each for each in self._reachable(host) if each.runs and each.disk.member_id in cluster.members]
         return found if 2 * len(found) > len(cluster.members) else []
 
-    def _report(self, host: SimHost) -> HostReport:
+    def _report(self, host: SimHost, asker: SimHost) -> HostReport:
         is_served = bool(self._voters(host)) and host.writes > 0
         members = frozenset(self.clusters[host.disk.cluster_id].members) if is_served else None
-        return HostReport(disk=host.disk, hosts=host.hosts, members=members, invited=frozenset(host.invited.values()))
+        disk = host.disk
+        if host.runs and not self._has_daemons and disk.founders != asker.disk.founders:
+            disk = replace(disk, founders={})
+        return HostReport(disk=disk, hosts=host.hosts, members=members, invited=frozenset(host.invited.values()))
 
     # What happens
 
     def look(self, host: SimHost) -> None:
         """Have a host ask the others."""
         reachable = self._reachable(host)
-        found = {each.address: self._report(each) for each in reachable}
+        found = {each.address: self._report(each, host) for each in reachable}
         host.reports = {address: found.get(address, Silence.LOST) for address in host.hosts - {host.address}}
 
     def act(self, host: SimHost, *, changes: int = 9, is_answered: bool = True) -> None:
@@ -112,6 +115,8 @@ class FoundingWorld:
                 self.stop(host)
             return
         match next_.step:
+            case Step.AGREE:
+                host.disk = replace(host.disk, founders=dict(next_.founders))
             case Step.FOUND:
                 self._found(host, dict(next_.founders))
             case Step.GO_ON:

@@ -21,6 +21,7 @@ from quaestor_actors.actors.messages.api import StartApi
 from quaestor_actors.actors.messages.balancer import StartBalancer
 from quaestor_actors.actors.messages.coordinator import StartCoordinator
 from quaestor_actors.actors.messages.hosts import StartHosts
+from quaestor_actors.actors.messages.keeper import StartKeeper
 from quaestor_actors.actors.messages.launcher import StartRoot
 from quaestor_actors.actors.messages.metrics import StartMetrics
 from quaestor_actors.actors.messages.notifier import StartNotifier
@@ -32,6 +33,7 @@ from quaestor_actors.actors.registry import CarriedRegistry, RegistryActor
 from quaestor_actors.actors.root.changes import RootChanges
 from quaestor_actors.core.agent.rules import rules_of
 from quaestor_actors.core.change.progress import Progress
+from quaestor_actors.core.etcd.agent import find_kept_etcd
 from quaestor_actors.core.etcd.space import derive_rules
 from quaestor_actors.core.hosts.floating import floating_of
 from quaestor_actors.core.hosts.grants import StepTurn
@@ -55,6 +57,7 @@ API = "api"
 NOTIFIER = "notifier"
 COORDINATOR = "coordinator"
 HOSTS = "hosts"
+KEEPER = "keeper"
 AGENTS = "agents"
 """The carrier of the agents' supervisors."""
 PROBER = "prober"
@@ -161,6 +164,8 @@ class ChildPlans:
         plans.append(self._registry(rank=last))
         if self.spec.hosts and self.spec.stores:
             plans.append(self._coordinator(rank=last))
+        if find_kept_etcd(self.spec) is not None:
+            plans.append(self._keeper())
         if self.spec.has_other_hosts:
             plans.append(self._hosts(rank=last))
         margin_s = STOP_MARGIN_FOR_MEMBER_S * self._members
@@ -336,6 +341,17 @@ class ChildPlans:
             )
 
         return self._plan(COORDINATOR, CoordinatorActor, rank=rank, first=first)
+
+    def _keeper(self) -> ChildPlan:
+        from quaestor_actors.actors.keeper import KeeperActor  # noqa: PLC0415
+
+        def first(incarnation: int) -> StartKeeper:
+            if (agent := find_kept_etcd(self.spec)) is None:
+                raise RuntimeError("a keeper is created only where the cluster runs an etcd")
+            return StartKeeper(identity=self._identity(KEEPER, incarnation), agent=agent, store=self.spec.stores[0])
+
+        # Whatever happens to it, etcd and the cluster go on.
+        return self._plan(KEEPER, KeeperActor, rank=0, first=first, restart_rule=RestartRule())
 
     def _hosts(self, *, rank: int) -> ChildPlan:
         from quaestor_actors.actors.hosts import HostsActor  # noqa: PLC0415

@@ -32,6 +32,7 @@ from quaestor_actors.actors.messages.configuration import (
 )
 from quaestor_actors.actors.messages.coordinator import CoordinationReported
 from quaestor_actors.actors.messages.hosts import HostsChanged, HostsReply, HostsRequest, PassedOn
+from quaestor_actors.actors.messages.keeper import EtcdWaits, RestartEtcd
 from quaestor_actors.actors.messages.launcher import (
     Changed,
     ChangeJudged,
@@ -84,6 +85,7 @@ from quaestor_actors.actors.root.child_plans import (
     API,
     COORDINATOR,
     HOSTS,
+    KEEPER,
     METRICS,
     NOTIFIER,
     PROBER,
@@ -105,10 +107,12 @@ from quaestor_actors.adapters.records.term_file import TermFile
 from quaestor_actors.core.agent.state import Phase, ReplaceAll
 from quaestor_actors.core.change.planning import plan_change
 from quaestor_actors.core.crossing import fill_defaults
+from quaestor_actors.core.etcd.agent import ETCD_MEMBER, find_kept_etcd
 from quaestor_actors.core.etcd.space import derive_rules
 from quaestor_actors.core.hosts import selector
 from quaestor_actors.core.hosts.membership import ROOT
 from quaestor_actors.core.location import join_address
+from quaestor_actors.core.member.state import MemberState
 from quaestor_actors.core.operator import plan, scaling
 from quaestor_actors.core.operator.certificates import certificates_of
 from quaestor_actors.core.operator.change import Change, edit_former
@@ -237,6 +241,7 @@ class RootSupervisor(ProcessActor):
             or self._offers.handle(message, sender)
             or self._floating.handle(message)
             or self._user_actors.handle(message, sender)
+            or self._handle_keeper(message)
         )
 
     @property
@@ -504,6 +509,9 @@ class RootSupervisor(ProcessActor):
             self._children.replace(API, "its configuration changed")
         if before.notify and spec.notify and (before.notify != spec.notify or has_new_certificates):
             self._children.replace(NOTIFIER, "its configuration changed")
+        etcd_before, etcd = find_kept_etcd(before), find_kept_etcd(spec)
+        if None not in {etcd_before, etcd} and (etcd_before, before.stores) != (etcd, spec.stores):
+            self._children.replace(KEEPER, "its configuration changed")
         self._floating.specification_changed(before)
         if before.log_level != spec.log_level:
             self.send(self.myAddress, SetLogLevel(level=spec.log_level))
@@ -528,6 +536,18 @@ class RootSupervisor(ProcessActor):
         elif registry is not None and has_new_services:
             static = self._plans.static_registrations()
             self.send(registry, Announce(owner=STATIC_OWNER, introduction=0, registrations=static))
+
+    def _handle_keeper(self, message: Any) -> bool:
+        """Handle a message of etcd's keeper, and return whether it is one."""
+        if isinstance(message, EtcdWaits):
+            self._notify(self._view.note_etcd_waits(message.reason))
+        elif isinstance(message, RestartEtcd):
+            # An etcd that does not run does the same at its next start, and one that an operator has stopped stays so.
+            member = self._view.members.get(ETCD_MEMBER)
+            if member is not None and member.pid is not None and member.state != MemberState.STOPPING:
+                by = f"the keeper, as {message.reason}"
+                self._command(CommandRequest(request_id="", command=Command.RESTART, selectors=(ETCD_MEMBER,), by=by))
+        return isinstance(message, EtcdWaits | RestartEtcd)
 
     def _command(self, request: CommandRequest) -> CommandReply:
         chosen = selector.choose(request.selectors, self._view.members)

@@ -23,6 +23,7 @@ from quaestor_actors.actors.messages.view import (
 from quaestor_actors.actors.root.child_plans import AGENTS, PROBER, ChildPlans, agent_name
 from quaestor_actors.actors.root.events import RootEvents
 from quaestor_actors.adapters.machine.package_version import package_version
+from quaestor_actors.core.etcd.agent import ETCD_MEMBER
 from quaestor_actors.core.hosts.floating import floating_of
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.member.state import MemberState
@@ -33,6 +34,8 @@ from quaestor_actors.core.tree.child_actors import ActorState, Child
 from quaestor_actors.core.tree.cluster_agents import Agent, ClusterAgents
 
 WAKE_KEY = "silence"
+_AWAITING = frozenset({MemberState.STARTING, MemberState.SERVING})
+"""An etcd that has lost its majority passes its health check."""
 
 
 class RootView:
@@ -49,6 +52,8 @@ class RootView:
         self._reporters: dict[str, int] = {}
         """The incarnation of each supervisor that has made the last report."""
         self._silence = self._prober_silence = silence.Silence()
+        self._etcd_waits = ""
+        """Why this host's etcd does not serve, according to its keeper."""
         self.balancer_address: str | None = None
         self.registry: RegistryView | None = None
         self.configuration: ConfigurationView | None = None
@@ -130,7 +135,15 @@ class RootView:
     def _as_checked(self, member: MemberView) -> MemberView:
         if (since := self._prober_silence.silent.get(PROBER)) is not None and self._depends_on_prober(member):
             return view.as_unknown(member, "the prober", since=self._root.epoch_of(since))
+        if self._etcd_waits and member.member == ETCD_MEMBER and member.state in _AWAITING:
+            return replace(member, reason=self._etcd_waits)
         return member
+
+    def note_etcd_waits(self, reason: str) -> Changed | None:
+        """Take the reason for which this host's etcd does not serve, and return its member with that."""
+        self._etcd_waits = reason
+        member = self.members.get(ETCD_MEMBER)
+        return None if member is None else Changed(members=(self._as_shown(member),))
 
     def remove_agents(self, names: set[str]) -> None:
         """Remove agents that are no longer configured."""
@@ -228,7 +241,7 @@ class RootView:
             agents=tuple(self._agent_views(agents)),
             members=tuple(
                 map(self._as_shown, self.members.values())
-                if self._silence.silent or self._prober_silence.silent
+                if self._silence.silent or self._prober_silence.silent or self._etcd_waits
                 else self.members.values()
             ),
             balancer_address=self.balancer_address if self._plans.spec.balancer is not None else None,

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 import subprocess
 import sys
 from collections.abc import Iterable
@@ -65,6 +66,14 @@ def identity_from(cookie_file: str, addresses: Iterable[str]) -> Identity:
     if done.returncode:
         raise OperationError(done.stderr.strip().rpartition("\n")[2])
     return Identity(**json.loads(done.stdout))
+
+
+def list_own_addresses() -> set[str]:
+    """Return the addresses of this machine. etcd refuses a peer that connects from one that its certificate lacks."""
+    import psutil  # noqa: PLC0415 - as in `make_identity`
+
+    found = (each for interface in psutil.net_if_addrs().values() for each in interface)
+    return {each.address.partition("%")[0] for each in found if each.family in {socket.AF_INET, socket.AF_INET6}}
 
 
 def make_identity(cookie: bytes, addresses: Iterable[str]) -> Identity:

@@ -1,19 +1,33 @@
-"""The members of an etcd: lists them, replaces one, and moves the leader."""
+"""The requests with which a keeper looks after one server of etcd: its members, its history, its file, its alarms."""
 
 from __future__ import annotations
 
-from typing import Any
+import asyncio
+from functools import partial
+from typing import Any, Final
 
+import grpc
+
+from quaestor_actors.adapters.etcd.status import parse_status
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
-from quaestor_actors.core.etcd.joining import ListedMember
+from quaestor_actors.core.etcd.membership import ListedMember
+from quaestor_actors.core.etcd.upkeep import EtcdStatus
 
-CHANGE_S = 5.0
+CHANGE_S: Final = 5.0
 """etcd refuses to change its members until all have been connected for five seconds."""
+DEFRAGMENT_S: Final = 300.0
+WRITERS: Final = 20
+"""So many empty entries are under way together, and share a wait for the disk."""
+
+_NO_KEY: Final = b"quaestor/etcd/none"
+_NO_SPACE: Final = 1
+_CORRUPT: Final = 2
+"""The numbers of the alarms."""
 
 
 class EtcdMembers(EtcdStore):
-    """An etcd whose members the peers daemon changes itself. Errors are those of a store."""
+    """An etcd that quaestor keeps. Errors are those of a store."""
 
     async def members(self, *, is_certain: bool = True) -> tuple[ListedMember, ...]:
         """Return all members, as a majority knows them; not certain: as this server alone does."""
@@ -33,11 +47,9 @@ class EtcdMembers(EtcdStore):
         """Add a member that is about to start."""
         await self._change_members("MemberAdd", etcdrpc.MemberAddRequest(peerURLs=[url]))
 
-    async def leads_here(self) -> bool:
-        """Return whether the server of this store leads the others."""
-        async with self._asking() as connection:
-            status = await connection.ask(connection.maintenance.Status, etcdrpc.StatusRequest())
-        return bool(status.leader == status.header.member_id)
+    async def move(self, member_id: str, url: str) -> None:
+        """Give a member another URL for its peers."""
+        await self._change_members("MemberUpdate", etcdrpc.MemberUpdateRequest(ID=int(member_id, 16), peerURLs=[url]))
 
     async def move_leader(self, member_id: str) -> None:
         """Have another member lead. Only the leader takes this request."""
@@ -48,6 +60,70 @@ class EtcdMembers(EtcdStore):
     async def _change_members(self, method: str, request: Any) -> None:
         async with self._asking(CHANGE_S) as connection:
             await connection.ask(getattr(connection.cluster, method), request, timeout_s=CHANGE_S)
+
+    async def status(self) -> EtcdStatus:
+        """Return the state of the server."""
+        async with self._asking() as connection:
+            return parse_status(await connection.ask(connection.maintenance.Status, etcdrpc.StatusRequest()))
+
+    async def read_compacted(self) -> int:
+        """Return the revision at which the server's history begins. It reads its whole database for it."""
+        async with self._asking(DEFRAGMENT_S) as connection:
+            answer = await connection.ask(
+                connection.maintenance.HashKV, etcdrpc.HashKVRequest(), timeout_s=DEFRAGMENT_S
+            )
+        return max(0, int(answer.compact_revision))
+
+    async def compact(self, revision: int) -> None:
+        """Have etcd delete all changes before a revision soon, unless it has; all present values stay."""
+        # If it is to wait for the end of that, 3.5.1 saves its database at a moment at which it must not:
+        # https://github.com/etcd-io/etcd/blob/v3.5.1/server/etcdserver/v3_server.go#L240
+        async with self._asking(CHANGE_S) as connection:
+            try:
+                request = etcdrpc.CompactionRequest(revision=revision)
+                await connection.ask(connection.kv.Compact, request, timeout_s=CHANGE_S)
+            except grpc.aio.AioRpcError as error:
+                if "has been compacted" not in (error.details() or ""):
+                    raise
+
+    async def await_database(self) -> None:
+        """Wait for the end of a defragmentation that a previous leader has asked for."""
+        async with self._asking(DEFRAGMENT_S) as connection:
+            request = etcdrpc.RangeRequest(key=_NO_KEY, serializable=True)
+            await connection.ask(connection.kv.Range, request, timeout_s=DEFRAGMENT_S)
+
+    async def defragment(self) -> None:
+        """Have the server write its file anew, without the free pages. It answers no read or write meanwhile."""
+        async with self._asking(DEFRAGMENT_S) as connection:
+            await connection.ask(connection.maintenance.Defragment, etcdrpc.DefragmentRequest(), timeout_s=DEFRAGMENT_S)
+
+    async def write_empty_entries(self, count: int) -> None:
+        """Add entries to etcd's log that change no key and no revision."""
+        request, left = etcdrpc.DeleteRangeRequest(key=_NO_KEY), iter(range(count))
+
+        async def write() -> None:
+            for _ in left:
+                async with self._asking(CHANGE_S) as connection:
+                    await connection.ask(connection.kv.DeleteRange, request, timeout_s=CHANGE_S)
+
+        for result in await asyncio.gather(*(write() for _ in range(WRITERS)), return_exceptions=True):
+            if result is not None:
+                raise result
+
+    async def clear_space_alarm(self) -> None:
+        """Have etcd take changes again, now that it has room."""
+        await self._clear_alarm(_NO_SPACE)
+
+    async def clear_damage_alarm(self) -> None:
+        """Have etcd take changes again, now that its servers have the same data."""
+        await self._clear_alarm(_CORRUPT)
+
+    async def _clear_alarm(self, kind: int) -> None:
+        async with self._asking() as connection:
+            ask = partial(connection.ask, connection.maintenance.Alarm)
+            for alarm in (await ask(etcdrpc.AlarmRequest(alarm=kind))).alarms:
+                action = etcdrpc.AlarmRequest.DEACTIVATE
+                await ask(etcdrpc.AlarmRequest(action=action, memberID=alarm.memberID, alarm=alarm.alarm))
 
 
 def _listed(member: Any) -> ListedMember:

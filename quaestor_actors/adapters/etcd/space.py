@@ -12,10 +12,10 @@ from dataclasses import asdict, replace
 from typing import Any
 
 import grpc
-from google.protobuf.unknown_fields import UnknownFieldSet
 
 from quaestor_actors.adapters.etcd.connection import EtcdConnection, is_reason_to_leave, login, open_channel
 from quaestor_actors.adapters.etcd.pages import fetch_page
+from quaestor_actors.adapters.etcd.status import parse_status
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
 from quaestor_actors.core.etcd.space import Space, SpaceRules, describe_shortage, measure_share
 from quaestor_actors.core.location import join_address
@@ -28,8 +28,6 @@ QUOTA_INTERVAL_S = 600.0
 """The quota changes only with a restart of etcd, and the page that has it costs far more than the sizes."""
 TIMEOUT_S = 2.0
 
-_ERRORS, _IN_USE = 8, 9
-"""The numbers of `errors` and `dbSizeInUse` in the answer to `Status`. The stubs are older than these fields."""
 _QUOTA_METRIC = b"etcd_server_quota_backend_bytes"
 _SIZE_METRIC = b"etcd_mvcc_db_total_size_in_bytes"
 _IN_USE_METRIC = b"etcd_mvcc_db_total_size_in_use_in_bytes"
@@ -119,13 +117,12 @@ class _Server:
             return None
 
     async def _read_status(self, status: Any) -> Space:
-        unknown = UnknownFieldSet(status)
-        fields = [unknown[at] for at in range(len(unknown))]
+        found = parse_status(status)
         space = Space(
-            size_bytes=status.dbSize,
-            used_bytes=next((each.data for each in fields if each.field_number == _IN_USE), status.dbSize),
+            size_bytes=found.size_bytes,
+            used_bytes=found.used_bytes,
             quota_bytes=self._quota_bytes,
-            has_alarm=any(each.field_number == _ERRORS and b"NOSPACE" in each.data for each in fields),
+            has_alarm=found.is_full,
         )
         # A restart often brings a new term. After a warning, somebody is likely to raise the quota.
         is_short = describe_shortage(space, is_kept=self._rules.is_kept) is not None

@@ -16,11 +16,9 @@ import logging
 import math
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from functools import partial
-from typing import Any, NamedTuple, assert_never
+from typing import Any, assert_never
 
 import grpc
-from google.protobuf.unknown_fields import UnknownFieldSet
 
 from quaestor_actors.adapters.connections.server_connection import brief
 from quaestor_actors.adapters.etcd.connection import (
@@ -81,28 +79,9 @@ FIRST_PAGE_KEYS = 20
 _NEEDS_LEADER = ("hasleader", "true")
 """Without it, a server that is cut off from the others keeps a watch open, silently."""
 
-_STATUS_ERRORS = 8
-"""The number of the field `errors` in the answer to `Status`. The stubs are older than that."""
-_CORRUPT = 2
-"""The number of the alarm that the data of servers differ. It is not in the stubs either."""
-
 _FIRST_KEY = b"\0"
 _NO_END = b"\0"
 """The end of a range without an end."""
-
-
-class StoreExtent(NamedTuple):
-    """How much a server of etcd has."""
-
-    revision: int
-    size_bytes: int
-    """That of its database, which never shrinks."""
-    member_id: str
-    """In the form that etcdctl uses."""
-    is_leader: bool
-    """Whether it leads the others."""
-    is_damaged: bool
-    """Whether etcd has found that the data of its servers differ. It refuses all changes then."""
 
 
 class EtcdStore:
@@ -319,45 +298,6 @@ class EtcdStore:
         # A server that did not answer then may be in use now.
         async with self._asking() as connection:
             return data_loss_of_etcd(await self._version_of(connection), where=connection.address)
-
-    async def extent(self) -> StoreExtent:
-        """Return how much the server has."""
-        async with self._asking() as connection:
-            status = await connection.ask(connection.maintenance.Status, etcdrpc.StatusRequest())
-        unknown = UnknownFieldSet(status)
-        return StoreExtent(
-            revision=status.header.revision,
-            size_bytes=status.dbSize,
-            member_id=f"{status.header.member_id:x}",
-            is_leader=status.leader == status.header.member_id,
-            is_damaged=any(
-                field.field_number == _STATUS_ERRORS and b"CORRUPT" in field.data
-                for field in map(unknown.__getitem__, range(len(unknown)))
-            ),
-        )
-
-    async def accept_changes(self) -> None:
-        """Have etcd take changes again, after its servers have the same data again."""
-        async with self._asking() as connection:
-            ask = partial(connection.ask, connection.maintenance.Alarm)
-            for alarm in (await ask(etcdrpc.AlarmRequest(alarm=_CORRUPT))).alarms:
-                request = etcdrpc.AlarmRequest(
-                    action=etcdrpc.AlarmRequest.DEACTIVATE, memberID=alarm.memberID, alarm=alarm.alarm
-                )
-                await ask(request)
-
-    async def forgotten(self) -> int:
-        """Return the revision before which the server has forgotten all changes. It reads its whole database for it."""
-        async with self._asking() as connection:
-            answer = await connection.ask(connection.maintenance.HashKV, etcdrpc.HashKVRequest())
-        return max(0, int(answer.compact_revision))
-
-    async def forget(self, revision: int) -> None:
-        """Have etcd forget all changes before a revision soon; all present values stay."""
-        # If it is to wait for the end of that, 3.5.1 saves its database at a moment at which it must not:
-        # https://github.com/etcd-io/etcd/blob/v3.5.1/server/etcdserver/v3_server.go#L240
-        request = etcdrpc.CompactionRequest(revision=revision)
-        await self._change(lambda connection: connection.kv.Compact, request)
 
     async def _version_at(self, address: str) -> str:
         """Return the version of one server; empty: it does not tell, or does not answer."""

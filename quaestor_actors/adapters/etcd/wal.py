@@ -12,10 +12,9 @@ import struct
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from quaestor_actors.core.etcd.faults import Version, numbers
-from quaestor_actors.core.etcd.joining import DataOwner
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -38,6 +37,13 @@ _VERSION_MARKS: Final = re.compile(_VERSION_PATH + rb"|\xa2\x51")
 _VERSION_BYTES: Final = 128
 
 _MORE: Final = 128
+
+
+class DataOwner(NamedTuple):
+    """The member that has written the data of an etcd."""
+
+    cluster_id: str
+    member_id: str
 
 
 def identity_in(folder: Path) -> DataOwner | None:

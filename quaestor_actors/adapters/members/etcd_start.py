@@ -1,39 +1,51 @@
-"""The command that starts an etcd. One of several etcds starts through `adapters.etcd_with_others`, which asks them."""
+"""The command that starts an etcd with derived arguments. It leads through `adapters.etcd_with_others`."""
 
 from __future__ import annotations
 
-import stat
-import sys
-from pathlib import Path
-from typing import TYPE_CHECKING
+import json
+from collections.abc import Mapping, MutableMapping, Sequence
+from typing import Final, NamedTuple
 
-from quaestor_actors.core.etcd.flags import flags_of, is_derived
 from quaestor_actors.files import running_code
 
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+_VARIABLE: Final = "QUAESTOR_ETCD_START"
 
 
-def command(arguments: list[str], *, user: str | None) -> list[str]:
-    """Return the command that starts a member; only one of several etcds gets another command than its own.
+class EtcdAccount(NamedTuple):
+    """The user that etcd runs as."""
 
-    Args:
-        arguments: the member's program and its arguments.
-        user: the member's user; None: this process's. If another user may not run this Python, etcd itself decides
-            how it starts.
-    """
-    if not _has_others(arguments[1:]) or not (user is None or all(map(_is_open_to_all, (sys.executable, __file__)))):
-        return arguments
-    return [*running_code.build_command("quaestor_actors.adapters.etcd_with_others"), *arguments]
+    uid: int
+    gid: int
+    groups: Sequence[int]
 
 
-def _has_others(arguments: Sequence[str]) -> bool:
-    """Return whether an etcd is one of several, and the configuration leaves open how it starts."""
-    states = [word for word in arguments if word.lstrip("-").startswith("initial-cluster-state")]
-    return is_derived(arguments) and len(states) == 1 and "," in flags_of(arguments)["initial-cluster"]
+class StartOptions(NamedTuple):
+    """What the start needs besides etcd's arguments. A launcher of an earlier version passes none of it."""
+
+    directory: str = ""
+    """The cluster's runtime directory."""
+    host_name: str = ""
+    is_program_found: bool = False
+    """The user has named no program, so the start chooses one."""
+    account: EtcdAccount | None = None
+    """None: the cluster's."""
+    variables: Mapping[str, str] = {}
+    """Those that only etcd gets."""
 
 
-def _is_open_to_all(file: str) -> bool:
-    """Return whether every user can reach a file. The package may have been removed since this process started."""
-    path = Path(file).resolve()
-    return path.exists() and all(folder.stat().st_mode & stat.S_IXOTH for folder in path.parents)
+def build_start(
+    command: Sequence[str], environment: Mapping[str, str], options: StartOptions
+) -> tuple[list[str], dict[str, str]]:
+    """Return the command and the environment that start an etcd, from those of etcd itself."""
+    if options.account is not None:
+        # Python would import from that user's home, with the rights of root.
+        options = options._replace(variables={"HOME": environment["HOME"]})
+        environment = {name: value for name, value in environment.items() if name != "HOME"}
+    starter = running_code.build_command("quaestor_actors.adapters.etcd_with_others")
+    return [*starter, *command], {**environment, _VARIABLE: json.dumps(options._asdict())}
+
+
+def take_options(environment: MutableMapping[str, str]) -> StartOptions:
+    """Return the options of this start, and remove them from its environment."""
+    found = StartOptions(**json.loads(environment.pop(_VARIABLE, "{}")))
+    return found if found.account is None else found._replace(account=EtcdAccount(*found.account))

@@ -30,7 +30,7 @@ from quaestor_actors.adapters.members.marks import MEMBER_VARIABLE, branded_chil
 from quaestor_actors.adapters.output.output_file import open_output
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.environment import FENCING_TOKEN_VARIABLE, STORE_PASSWORD_VARIABLE
-from quaestor_actors.core.etcd.flags import without_variables_of_others
+from quaestor_actors.core.etcd.flags import is_derived, without_variables_of_others
 from quaestor_actors.core.member.telemetry import named_variables, without_names
 from quaestor_actors.core.placeholders import filled
 from quaestor_actors.core.spec import KEY_VALUE_STORE, UNLIMITED
@@ -66,7 +66,11 @@ def start_process(
         spec = in_its_release(spec)
         account = account_of(spec)
         variables = _variables(spec, account, mark=mark, port=port, environment=environment)
-        command = etcd_start.command(command_line(spec, port), user=spec.user)
+        command = command_line(spec, port)
+        if spec.agent_type == KEY_VALUE_STORE and is_derived(command[1:]):
+            command, variables = etcd_start.build_start(command, variables, _etcd_options(spec, account, mark))
+            # The start changes the user itself.
+            account = None
         log = _open_log(log_path)
         try:
             return _start(spec, account, command, variables, log, mark)
@@ -81,6 +85,16 @@ def start_process(
     except ValueError as error:
         # An unclosed quote, a NUL, or `=` in a variable's name; a specification from Python may have them.
         raise SpawnError(f"{error}; check the arguments and the environment of agent {spec.agent_type}") from error
+
+
+def _etcd_options(spec: LaunchSpec, account: Account | None, mark: str) -> etcd_start.StartOptions:
+    other = None if account is None or account.is_own else account
+    return etcd_start.StartOptions(
+        directory=mark.partition("/agents/")[0],
+        host_name=spec.host_name,
+        is_program_found=spec.is_program_found,
+        account=None if other is None else etcd_start.EtcdAccount(other.uid, other.gid, other.groups),
+    )
 
 
 def in_its_release(spec: LaunchSpec) -> LaunchSpec:

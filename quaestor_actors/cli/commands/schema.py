@@ -60,6 +60,7 @@ def configuration_schema(file: ConfigFile) -> dict[str, Any]:
         ApiKeys,
         ClusterKeys,
         DnsKeys,
+        EtcdKeys,
         FloatingKeys,
         HostKeys,
         LoadBalancerKeys,
@@ -76,6 +77,7 @@ def configuration_schema(file: ConfigFile) -> dict[str, Any]:
     floating = {name: rule for name, rule in _section(FloatingKeys, "agents", at="floating").items() if name != "type"}
     metrics = {n: rule for n, rule in _section(MetricsKeys, "clusterConfig", at="metrics").items() if n != "type"}
     api = {name: rule for name, rule in _section(ApiKeys, "api").items() if name != "type"}
+    etcd = {name: rule for name, rule in _section(EtcdKeys, "etcd").items() if name != "type"}
     webhook, mail = (
         {name: rule for name, rule in _section(keys, "notify", at=at).items() if name != "type"}
         for keys, at in ((WebhookKeys, "webhook"), (MailKeys, "mail"))
@@ -116,6 +118,7 @@ def configuration_schema(file: ConfigFile) -> dict[str, Any]:
             "floating": floating,
             "metrics": metrics,
             "api": api,
+            "etcd": etcd,
             "receiver": _section(NotifyKeys, "notify", at="receiver"),
             "webhook": webhook,
             "mail": mail,
@@ -214,6 +217,11 @@ def _special_rules() -> dict[str, dict[str, Any]]:
         "frontends": {"anyOf": [_as_read({"type": "integer", "minimum": 1, "maximum": MAX_FRONTENDS}), _word("auto")]},
         "metrics": {"type": "object", "allOf": [{"$ref": "#/definitions/metrics"}]},
         "api": {"type": "object", "allOf": [{"$ref": "#/definitions/api"}]},
+        "etcd": {
+            **_as_read({"type": "boolean"}),
+            "type": ["object", "boolean", "string"],
+            "allOf": [{"$ref": "#/definitions/etcd"}],
+        },
         "body": {"type": ["array", "object", *_TEXT["type"]]},
         "clusterConfig.notify": {"type": "object", "additionalProperties": {"$ref": "#/definitions/receiver"}},
         "headers": {"type": "object", "additionalProperties": _TEXT},

@@ -7,8 +7,9 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from quaestor_actors.cli.drawing.text import age, moment
+from quaestor_actors.core.etcd.majority import majority_of, names
 from quaestor_actors.core.etcd.space import Space, describe_built_in_shortage, parse_space
-from quaestor_actors.core.peers.host_watch import HostState, majority_of, names
+from quaestor_actors.core.peers.host_watch import HostState
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

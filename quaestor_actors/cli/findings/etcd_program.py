@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import platform
-import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,6 +12,7 @@ from quaestor_actors.cli.asking.peers import folder
 from quaestor_actors.config.store import has_etcd_client
 from quaestor_actors.core.etcd import faults
 from quaestor_actors.core.etcd.advice import advise_download, advise_installation
+from quaestor_actors.core.etcd.agent import find_kept_etcd, read_flags
 from quaestor_actors.core.etcd.choice import (
     EtcdData,
     EtcdProgram,
@@ -21,27 +21,24 @@ from quaestor_actors.core.etcd.choice import (
     format_version,
     next_minor,
 )
-from quaestor_actors.core.etcd.flags import flags_of, is_derived
 from quaestor_actors.core.operator.diagnosis import Finding, Severity
-from quaestor_actors.core.spec import KEY_VALUE_STORE, ClusterSpec
+from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.files.etcd_program import find_any_etcd
 
 
 def check_etcd_programs(spec: ClusterSpec | None) -> Iterator[Finding | str]:
     """Yield problems, and notes that are none, about the etcds of groups and of a configuration."""
     search_path = os.environ.get("PATH", os.defpath)
-    any_etcd = find_any_etcd(search_path=search_path)
-    if any_etcd is None and has_etcd_client():
+    if find_any_etcd(search_path=search_path) is None and has_etcd_client():
         yield f"this machine has no etcd in PATH: {advise_installation(platform.machine())}"
     for pattern in ("etcd", "etcd-*/data/etcd"):
         for directory in sorted(Path(folder()).glob(pattern)):
             yield from _check("groups", directory, search_path)
-    for agent in () if spec is None else spec.agents:
-        if agent.agent_type == KEY_VALUE_STORE and agent.members and is_derived(words := shlex.split(agent.arguments)):
-            flags = flags_of(words)
-            named = None if agent.executable == any_etcd else agent.executable
-            log = Path(flags["wal-dir"]) if "wal-dir" in flags else None
-            yield from _check("the cluster", Path(flags["data-dir"]), search_path, named=named, log=log)
+    if spec is not None and (agent := find_kept_etcd(spec)) is not None:
+        flags = read_flags(agent)
+        named = None if agent.is_program_found else agent.executable
+        log = Path(flags["wal-dir"]) if "wal-dir" in flags else None
+        yield from _check("the cluster", Path(flags["data-dir"]), search_path, named=named, log=log)
 
 
 def _check(

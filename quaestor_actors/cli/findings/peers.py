@@ -13,10 +13,10 @@ from quaestor_actors.cli.drawing.peers_etcd import StoreView, store_of
 from quaestor_actors.cli.findings.etcd import of_endpoints
 from quaestor_actors.cli.findings.etcd_risks import describe_space, find_risks
 from quaestor_actors.cli.server_options import parsed_address
+from quaestor_actors.core.etcd.majority import majority_of, names
 from quaestor_actors.core.etcd.space import describe_built_in_shortage
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.operator.diagnosis import Finding, Severity
-from quaestor_actors.core.peers.host_watch import majority_of, names
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.errors import QuaestorError
 from quaestor_actors.files.running_code import Installation

@@ -37,6 +37,8 @@ class AgentSection:
     floating: Floating | None = None
     is_here: bool = True
     """The agent runs, or may run, on this host."""
+    has_cookie_tls: bool = False
+    """It stands for `clusterConfig.etcd`."""
 
     @property
     def is_builtin_balancer(self) -> bool:

@@ -40,6 +40,7 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
             "leaves all members as they are. Default: roll_back."
         ),
         "logLevel": "The level of the cluster's own log: `debug`, `info`, `warning` or `error`. Default: info.",
+        "etcd": "`true` gives the cluster its own etcd, with mutual TLS. A mapping has its keys.",
         "metrics": "The endpoint for Prometheus: `{port: 9150}`.",
         "port": "In `metrics`: the port.",
         "host": (
@@ -262,6 +263,23 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
         "dns": "The DNS server: `{port: 5353}`.",
         "host": "In `dns`: the address or host name to listen on. Default: 127.0.0.1.",
         "domain": "In `dns`: the domain of the services. Default: quaestor.",
+    },
+    "etcd": {
+        "hosts": (
+            "The names of the hosts that run etcd. The others only use it. Default: all hosts, if there are "
+            "at most five."
+        ),
+        "port": "The port for clients. Default: 2379.",
+        "peerPort": "The port at which the members of etcd reach each other. Default: `port` plus 1.",
+        "dataDirectory": (
+            "The directory with etcd's data and this host's certificate. Default: "
+            "`/var/lib/quaestor/CLUSTER/etcd-PORT` for root."
+        ),
+        "leaseTtlSeconds": "The time after which the entries of a lost host vanish, from 2 to 3600. Default: 10.",
+        "executablePath": "The program. Default: the machine's etcd.",
+        "commandLineArguments": (
+            "Further arguments, such as `--quota-backend-bytes=8000000000`. They override the derived ones."
+        ),
     },
     "api": {
         "port": "The port.",

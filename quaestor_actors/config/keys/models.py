@@ -57,6 +57,7 @@ from quaestor_actors.config.keys.value_rules import (
     ShutdownWord,
     SignalName,
     SomeProcesses,
+    Switch,
     TimeZone,
     Truth,
     Umask,
@@ -144,6 +145,8 @@ class ClusterKeys(Keys):
     """Each value is read as `HostKeys`."""
     allowed_networks: tuple[Network, ...] = ()
     cookie_file: FileName | None = None
+    etcd: Switch = None
+    """Read as `EtcdKeys`."""
     metrics: dict[str, object] | None = None
     """Read as `MetricsKeys`."""
     api: dict[str, object] | None = None
@@ -181,6 +184,18 @@ class FloatingKeys(Keys):
     count: SomeProcesses = 1
     spread: Truth = True
     prefer: tuple[HostName, ...] = ()
+
+
+class EtcdKeys(Keys):
+    """`etcd` of `clusterConfig`."""
+
+    hosts: tuple[HostName, ...] = ()
+    port: Port = 2379
+    peer_port: Port | None = None
+    data_directory: FileName | None = None
+    lease_ttl_seconds: LeaseSeconds = 10.0
+    executable_path: FileName | None = None
+    command_line_arguments: Arguments = ""
 
 
 class MetricsKeys(Keys):

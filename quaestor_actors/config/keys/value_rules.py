@@ -117,6 +117,16 @@ def _as_truth(value: object) -> object:
     return truth_in(value) if isinstance(value, str) else value
 
 
+def _as_section(value: object) -> object:
+    """Return the mapping that `true` or `false` stands for."""
+    truth = _as_truth(value)
+    if isinstance(truth, bool):
+        return {} if truth else None
+    if value is not None and not isinstance(value, dict):
+        raise PydanticCustomError("expected", "{what}", {"what": "true, false or a mapping"})
+    return value
+
+
 def _port(number: int) -> int:
     if not 1 <= number <= 65535:  # noqa: PLR2004 - the bounds of TCP ports
         raise _rule_error(f"expected a port from 1 to 65535, found {shown(str(number))}")
@@ -418,6 +428,7 @@ def word_of(kind: type[StrEnum]) -> PlainValidator:
 _NUMBER = BeforeValidator(_as_number)
 _WHOLE_NUMBER = BeforeValidator(_as_whole_number)
 
+Switch = Annotated[dict[str, object] | None, BeforeValidator(_as_section)]
 Truth = Annotated[bool, BeforeValidator(_as_truth)]
 Seconds = Annotated[float, Field(ge=0, le=_MAX_SECONDS, allow_inf_nan=False), _NUMBER]
 Period = Annotated[float, Field(gt=0, le=_MAX_SECONDS, allow_inf_nan=False), _NUMBER]

@@ -43,6 +43,7 @@ class LaunchSpec:
     cpu_limit: float | None = None
     control_group: str | None = field(default=None, compare=False)
     """The folder of the group that enforces these two limits; each start makes another one. None: there is none."""
+    is_program_found: bool = field(default=False, compare=False)
     # New fields come last, and have a default.
 
     @property

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from quaestor_actors.core.agent.offers import LEAST_LIMIT_S
 from quaestor_actors.core.agent.one_off import DEFAULT_LIMIT_S
+from quaestor_actors.core.etcd.agent import has_other_members
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import MemberRules
 from quaestor_actors.core.probe import ProbeKind
@@ -25,6 +26,7 @@ def rules_of(agent: AgentSpec, cluster: ClusterSpec, *, processors: int) -> Memb
         # Only gRPC services report how many requests they work on.
         drain_s=stop.drain_s if probe.kind is ProbeKind.GRPC and agent.service_names else 0.0,
         startup_retries=cluster.startup_retries,
+        waits_for_hosts=has_other_members(agent),
         probed=probe.kind is not ProbeKind.NONE,
         probe_interval_s=cluster.heartbeat_interval_s if probe.interval_s is None else probe.interval_s,
         failure_threshold=probe.failure_threshold,

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import shlex
+from typing import Final
 
-from quaestor_actors.core.etcd.flags import flag_of, flags_of, is_derived
+from quaestor_actors.core.etcd.flags import HOST_FILE, flag_of, flags_of, is_derived
 from quaestor_actors.core.placeholders import filled
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
+
+ETCD_MEMBER: Final = f"{KEY_VALUE_STORE}/1"
 
 
 def find_etcd_agent(spec: ClusterSpec) -> AgentSpec | None:
@@ -21,6 +24,27 @@ def keeps_etcd(spec: ClusterSpec) -> bool:
         return False
     # `process_count` is that of this host. An external etcd has no `hosts` in its specification.
     return bool(agent.hosts) or (agent.process_count > 0 and (agent.executable is None or is_derived(_split(agent))))
+
+
+def find_kept_etcd(spec: ClusterSpec) -> AgentSpec | None:
+    """Return the agent of the etcd that this host starts with derived arguments; None: it starts no such etcd."""
+    agent = find_etcd_agent(spec)
+    return agent if agent is not None and spec.stores and _is_kept_here(agent) else None
+
+
+def has_other_members(agent: AgentSpec) -> bool:
+    """Return whether an agent is such an etcd, and one of several."""
+    return _is_kept_here(agent) and "," in read_flags(agent)["initial-cluster"]
+
+
+def _is_kept_here(agent: AgentSpec) -> bool:
+    return agent.agent_type == KEY_VALUE_STORE and agent.process_count > 0 and is_derived(_split(agent))
+
+
+def find_cookie_directory(agent: AgentSpec) -> str | None:
+    """Return the directory with the certificates of `clusterConfig.etcd`; None: the agent is another etcd."""
+    directory, found, rest = (agent.tls.client_certificate or "").rpartition(f"/{HOST_FILE}")
+    return directory if found and not rest else None
 
 
 def read_flags(agent: AgentSpec) -> dict[str, str]:

@@ -17,7 +17,7 @@ FORGETS: Final[Spans] = (((3, 5), (3, 5, 3)),)
 """A server that was killed may have forgotten a change (https://github.com/etcd-io/etcd/issues/13766)."""
 
 _ATTENDED: Final = ("--backend-batch-interval=1000h", "--experimental-compaction-batch-limit=1000000000")
-_UNATTENDED: Final = ("--backend-batch-interval=1000h", "--backend-batch-limit=1")
+UNATTENDED: Final = ("--backend-batch-interval=1000h", "--backend-batch-limit=1")
 
 
 def has(fault: Spans, version: Version) -> bool:
@@ -35,12 +35,12 @@ def careful_arguments(version: Version, *, is_attended: bool) -> tuple[str, ...]
     Args:
         version: that of etcd.
         is_attended: the peers daemon has etcd save its database every few seconds, and forget old changes in small
-            steps (`history`). Otherwise etcd saves it after each change, so that many changes at once take 4 to 5 times
+            steps (`upkeep`). Otherwise etcd saves it after each change, so that many changes at once take 4 to 5 times
             as long.
     """
     if not has(FORGETS, version):
         return ()
-    return _ATTENDED if is_attended else _UNATTENDED
+    return _ATTENDED if is_attended else UNATTENDED
 
 
 def numbers(version: str) -> Version:

@@ -11,10 +11,15 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
+from quaestor_actors.core.etcd.faults import UNATTENDED
 from quaestor_actors.core.location import join_address
 
 PREFIX: Final = "ETCD_"
 """The beginning of environment variables that set flags. etcd refuses a flag that an argument sets, too."""
+
+AUTHORITY_FILE: Final = "cookie-tls/authority.pem"
+HOST_FILE: Final = "cookie-tls/host.pem"
+"""The certificate of this host, with its key. Both are below the data directory, where `clusterConfig.etcd` is set."""
 
 DERIVED: Final = (
     "name",
@@ -86,7 +91,7 @@ def etcd_arguments(member: EtcdMember) -> tuple[str, ...]:
         peers.advertised_url,
         ",".join(cluster),
         member.token,
-        # `joining` changes this if the member joins an existing cluster.
+        # The keeper adds the arguments that really count, at each start.
         "new",
     )
     # Flag and value in one word, because a value may begin with a dash.
@@ -98,18 +103,27 @@ def is_derived(arguments: Sequence[str]) -> bool:
     return tuple(word.partition("=")[0].removeprefix("--") for word in arguments[: len(DERIVED)]) == DERIVED
 
 
-def joining(arguments: Sequence[str], *, initial_cluster: str) -> tuple[str, ...]:
-    """Return the arguments with which an etcd joins an existing cluster.
+def chooses_own_start(arguments: Sequence[str]) -> bool:
+    """Return whether the user's arguments, behind the derived ones, say whether etcd founds a cluster or joins one."""
+    return "initial-cluster-state" in flags_of(arguments[len(DERIVED) :])
 
-    Args:
-        arguments: those of `etcd_arguments`, and any others behind them.
-        initial_cluster: the members of the cluster, as `name=url,...`.
-    """
-    changed = {"initial-cluster": initial_cluster, "initial-cluster-state": "existing"}
-    derived = (
-        f"--{flag}={changed[flag]}" if flag in changed else word for flag, word in zip(DERIVED, arguments, strict=False)
-    )
-    return (*derived, *arguments[len(DERIVED) :])
+
+def without_careful_arguments(arguments: Sequence[str]) -> tuple[str, ...]:
+    """Return derived arguments without those of `careful_arguments`, which the configuration puts behind them."""
+    derived, rest = tuple(arguments[: len(DERIVED)]), tuple(arguments[len(DERIVED) :])
+    return derived + (rest[len(UNATTENDED) :] if rest[: len(UNATTENDED)] == UNATTENDED else rest)
+
+
+def build_tls_arguments(data_directory: str) -> tuple[str, ...]:
+    """Return the arguments with which etcd requires a certificate from the cookie, of clients and of peers."""
+    values = {"trusted-ca-file": AUTHORITY_FILE, "cert-file": HOST_FILE, "key-file": HOST_FILE}
+    words = ("client-cert-auth=true", *(f"{flag}={data_directory}/{file}" for flag, file in values.items()))
+    return tuple(f"--{side}{word}" for side in ("", "peer-") for word in words)
+
+
+def has_cookie_tls(flags: Mapping[str, str]) -> bool:
+    """Return whether flags are those of `build_tls_arguments`."""
+    return flags.get("trusted-ca-file") == f"{flags.get('data-dir')}/{AUTHORITY_FILE}"
 
 
 def flags_of(arguments: Iterable[str]) -> dict[str, str]:

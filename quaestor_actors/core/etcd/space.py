@@ -58,14 +58,18 @@ class Space:
 def derive_rules(spec: ClusterSpec) -> SpaceRules:
     """Return the rules for the etcd of a cluster."""
     agent = find_etcd_agent(spec)
-    written = "" if agent is None else read_flags(agent).get("quota-backend-bytes", "")
+    return SpaceRules(is_kept=keeps_etcd(spec), quota_bytes=read_quota({} if agent is None else read_flags(agent)))
+
+
+def read_quota(flags: Mapping[str, str]) -> int:
+    """Return the quota that flags give an etcd; 0: it has none."""
     try:
-        quota = int(written or "0", base=0)
+        quota = int(flags.get("quota-backend-bytes") or "0", base=0)
     except ValueError:
         # etcd itself refuses that.
         quota = 0
     # A negative number switches the quota off.
-    return SpaceRules(is_kept=keeps_etcd(spec), quota_bytes=max(0, quota or DEFAULT_QUOTA_BYTES))
+    return max(0, quota or DEFAULT_QUOTA_BYTES)
 
 
 def parse_space(document: Mapping[str, Any] | None) -> Space | None:

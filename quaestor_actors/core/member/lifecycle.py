@@ -271,7 +271,8 @@ def _start_overdue(member: Member, now: float, rules: MemberRules, draw: float) 
         check = f": {member.check}" if member.check else ""
         return _after_end(member, f"{member.reason}, which {late}{check}", now, rules, draw)
     reason = f"{member.check}; {late}" if member.check else late
-    return _take_down(replace(member, failed_starts=member.failed_starts + 1), reason, now, rules)
+    failed_starts = member.failed_starts + (not rules.waits_for_hosts)
+    return _take_down(replace(member, failed_starts=failed_starts), reason, now, rules)
 
 
 # Serving

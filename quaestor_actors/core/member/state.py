@@ -51,6 +51,8 @@ class MemberRules:
     shutdown_deadline_s: float = 45.0
     drain_s: float = 0.0
     startup_retries: int = 25
+    waits_for_hosts: bool = False
+    """A member serves only together with those of other hosts. So a start that is merely late has not failed."""
     probed: bool = True
     """False: a member serves as long as its process lives."""
     probe_interval_s: float = 30.0

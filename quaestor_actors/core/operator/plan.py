@@ -8,6 +8,7 @@ from typing import Final
 
 from quaestor_actors.core.agent.launch import STARTED_WITH, fingerprints
 from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.core.etcd.agent import find_etcd_agent, find_kept_etcd, has_other_members, read_flags
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.operator.differences import Change, described, differences, ranges
 from quaestor_actors.core.restart import Strategy
@@ -164,7 +165,22 @@ def _refusal(old: ClusterSpec, new: ClusterSpec) -> str | None:
             "etcd cannot change while members float, as hosts with different etcds would run the same members; "
             "stop the cluster on all hosts, or keep an endpoint of the old etcd"
         )
-    return None
+    return _refuse_other_data(old, new)
+
+
+def _refuse_other_data(old: ClusterSpec, new: ClusterSpec) -> str | None:
+    """Refuse to give the only member of the cluster's etcd another data directory, in which it would begin empty."""
+    before, after = find_etcd_agent(old), find_etcd_agent(new)
+    if before is None or after is None or not (before.process_count and after.process_count):
+        return None
+    is_kept = find_kept_etcd(old) is not None or find_kept_etcd(new) is not None
+    first, second = (read_flags(each).get("data-dir", "default.etcd") for each in (before, after))
+    if not is_kept or has_other_members(before) or first == second:
+        return None
+    return (
+        f"etcd has its data in {first}, and would go on with {second}; keep the directory in dataDirectory, or run "
+        "`quaestor down --members`, move the directory, and start the cluster again"
+    )
 
 
 def _without_capabilities(spec: ClusterSpec) -> ClusterSpec:

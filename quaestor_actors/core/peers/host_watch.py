@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
@@ -36,22 +35,3 @@ def looked(known: WatchedHost, answer: HostState, now: float) -> WatchedHost:
     if answer is known.state or 0 < misses < MISSES:
         return replace(known, misses=misses)
     return WatchedHost(state=answer, since=None if known.state is None else now, misses=misses)
-
-
-def majority_of(hosts: int) -> int:
-    """Return how many hosts have to be there."""
-    return hosts // 2 + 1
-
-
-def lack_of_majority(hosts: int, lost: Sequence[str]) -> str:
-    """Return why the hosts have no majority; empty: they may have one."""
-    missing = majority_of(hosts) - (hosts - len(lost))
-    if missing <= 0:
-        return ""
-    return f"no majority: {names(lost)} {'does' if len(lost) == 1 else 'do'} not answer, and {missing} must come back"
-
-
-def names(addresses: Iterable[str]) -> str:
-    """Return addresses as a part of a sentence."""
-    *others, last = sorted(addresses)
-    return f"{', '.join(others)} and {last}" if others else last

@@ -59,6 +59,7 @@ from quaestor_actors.system.guardian.command_door import CommandDoor
 from quaestor_actors.system.guardian.configuration_source import Source
 from quaestor_actors.system.guardian.deploys import DeployOutputs, Deploys
 from quaestor_actors.system.guardian.etcd_access import EtcdAccess
+from quaestor_actors.system.guardian.etcd_certificates import write_etcd_certificates
 from quaestor_actors.system.guardian.leftover_members import end_members, members_in, unconfigured_members
 from quaestor_actors.system.guardian.listening_ports import check_ports
 from quaestor_actors.system.guardian.member_limits import MemberLimits
@@ -404,6 +405,8 @@ class Guardian:
         """Prepare for the specification, and leave notes about it to a successor and to commands."""
         spec = self._spec
         self._limits.prepare(spec)
+        if error := write_etcd_certificates(spec, self._directory):
+            self._say(error)
         scale_notes.keep(self._deploys.spec, self._deploys.changes.change, self._files)
         self._files.add(store_file.NAME, store_file.text_of(spec, self._environ))
         agents = (*self._deploys.removed, *spec.agents)

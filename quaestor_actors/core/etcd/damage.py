@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 from enum import StrEnum
 
-from quaestor_actors.core.peers.host_watch import majority_of
+from quaestor_actors.core.etcd.majority import majority_of
 
 Digest = tuple[int, int]
 """The hash of all data, and the revision before which everything is forgotten."""

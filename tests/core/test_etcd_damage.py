@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.peers.damage import Digest, Duty, duty
+from quaestor_actors.core.etcd.damage import Digest, Duty, duty
 
 A: Digest = (1, 5)
 B: Digest = (2, 5)

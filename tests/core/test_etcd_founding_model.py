@@ -20,9 +20,9 @@ class Faults(RuleBasedStateMachine):
 
     world: FoundingWorld
 
-    @initialize(hosts=st.sampled_from([3, 1, 2]))
-    def begin(self, hosts: int) -> None:
-        self.world = FoundingWorld(hosts)
+    @initialize(hosts=st.sampled_from([3, 1, 2]), has_daemons=st.booleans())
+    def begin(self, hosts: int, has_daemons: bool) -> None:  # noqa: FBT001 - by name
+        self.world = FoundingWorld(hosts, has_daemons=has_daemons)
 
     def host(self, number: int) -> SimHost:
         return self.world.hosts[number % len(self.world.hosts)]

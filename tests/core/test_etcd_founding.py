@@ -1,26 +1,37 @@
-"""How the etcds of several hosts find together. test_peers_hosts_model.py tries what may happen in between."""
+"""How the etcds of several hosts find together. test_etcd_founding_model.py tries what may happen in between."""
 
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 import pytest
 
-from quaestor_actors.core.etcd.joining import CannotJoinError, ListedMember
-from quaestor_actors.core.peers.host_members import Admission, admission, better_leader, initial_cluster, is_unneeded
-from quaestor_actors.core.peers.hosts import (
+from quaestor_actors.core.etcd.founding import (
     DiskState,
     HostReport,
     Silence,
     Standing,
     Step,
-    etcd_url,
+    explain_no_majority,
     founding_token,
     from_document,
     is_odd,
     next_step,
     to_document,
 )
+from quaestor_actors.core.etcd.membership import (
+    Admission,
+    CannotJoinError,
+    ListedMember,
+    admission,
+    better_leader,
+    initial_cluster,
+    is_next_to_secure,
+    is_unneeded,
+    needs_plain_port,
+)
+from quaestor_actors.core.peers.hosts import etcd_host
 
 HOSTS = frozenset({"a:1", "b:1", "c:1"})
 OTHERS = frozenset({"b:1", "d:1"})
@@ -40,7 +51,9 @@ def says(disk: DiskState, *, hosts: frozenset[str] = HOSTS, members: str | None 
 
 
 def test__hosts_without_data__found_one_cluster_from_their_tickets() -> None:
-    first = next_step("a:1", empty("ta"), HOSTS, {"b:1": says(empty("tb")), "c:1": says(empty("tc"))})
+    b, c = (says(replace(empty(ticket), founders=FOUNDERS)) for ticket in ("tb", "tc"))
+    assert next_step("a:1", empty("ta"), HOSTS, {"b:1": b, "c:1": says(empty("tc"))}).step is Step.AGREE
+    first = next_step("a:1", empty("ta"), HOSTS, {"b:1": b, "c:1": c})
     last = next_step("c:1", empty("tc"), HOSTS, {"b:1": says(empty("tb")), "a:1": says(FOUNDED)})
     assert (first.step, first.founders) == (last.step, last.founders) == (Step.FOUND, FOUNDERS)
     assert founding_token(first.founders) != founding_token({**FOUNDERS, "c:1": "another disk"})
@@ -51,12 +64,12 @@ def test__hosts_without_data__found_one_cluster_from_their_tickets() -> None:
     [
         ({"b:1": says(empty("tb")), "c:1": Silence.LOST}, "the first start needs all hosts at once, and c:1 does"),
         ({"b:1": Silence.LOST, "c:1": Silence.LOST}, SILENT),
-        ({"b:1": Silence.FOREIGN, "c:1": Silence.LOST}, "b:1 has another cookie: all hosts need the same cookie_file"),
+        ({"b:1": Silence.FOREIGN, "c:1": Silence.LOST}, "b:1 has another cookie: all hosts need the same one"),
         # A host that is about to begin has no ticket yet.
         ({"b:1": says(empty("")), "c:1": Silence.LOST}, SILENT),
         ({"b:1": says(empty("tb"), hosts=OTHERS), "c:1": Silence.LOST}, OTHER_LIST),
         ({"b:1": says(SERVED, hosts=OTHERS, members="123"), "c:1": Silence.LOST}, OTHER_LIST),
-        ({"b:1": says(SERVED), "c:1": says(empty("tc"))}, "b:1 has the groups' data"),
+        ({"b:1": says(SERVED), "c:1": says(empty("tc"))}, "b:1 has the data"),
         ({"b:1": says(FOUNDED), "c:1": says(empty("tc"))}, "b:1 has begun without this host"),
     ],
 )  # fmt: skip
@@ -72,6 +85,27 @@ def test__host_that_has_lost_its_data__asks_those_that_serve() -> None:
     assert (found.step, found.asks) == (Step.ASK, ("b:1",))
 
 
+def test__host_that_has_a_place__asks_also_those_with_another_list() -> None:
+    report = replace(says(SERVED, hosts=OTHERS, members="123"), knows_asker=True)
+    assert next_step("a:1", empty("another disk"), HOSTS, {"b:1": report, "c:1": Silence.LOST}).step is Step.ASK
+
+
+@pytest.mark.parametrize(
+    ("b", "c", "why"),
+    [
+        (says(SERVED), Silence.LOST, ""),
+        (Silence.LOST, Silence.LOST, "no majority: b:1 and c:1 do not answer, and 1 must come back"),
+        (says(empty("t")), Silence.LOST, "no majority: c:1 does not answer, and 1 must come back; b:1 has no data"),
+        (Silence.FOREIGN, Silence.LOST, "b:1 has another cookie: all hosts need the same one"),
+        (says(empty("t")), says(empty("u")), "no majority: b:1 and c:1 have no data; if that is for good, go on with the data of this host alone: touch /alone"),  # noqa: E501
+    ],
+)  # fmt: skip
+def test__host_without_a_majority__says_what_it_sees(
+    b: HostReport | Silence, c: HostReport | Silence, why: str
+) -> None:
+    assert explain_no_majority({"b:1": b, "c:1": c}, alone_file="/alone") == why
+
+
 def test__host_with_data__goes_on_unless_it_was_removed() -> None:
     for members, step in ((None, Step.GO_ON), ("123", Step.GO_ON), ("23", Step.MOVE_ASIDE)):
         reports = {"b:1": says(SERVED, members=members), "c:1": Silence.LOST}
@@ -79,10 +113,10 @@ def test__host_with_data__goes_on_unless_it_was_removed() -> None:
 
 
 def test__host_with_data_of_another_cluster__keeps_them_and_names_the_remedy() -> None:
-    other = DiskState(standing=Standing.MEMBER, member_id="1", cluster_id="8")
+    other = DiskState(standing=Standing.MEMBER, member_id="1", cluster_id="8", directory="/data")
     found = next_step("a:7170", other, HOSTS, {"b:1": says(SERVED, members="123"), "c:1": Silence.LOST})
     assert found.step is Step.WAIT
-    assert "remove the directory etcd-7170" in found.why
+    assert "remove /data" in found.why
 
 
 def test__unfounded_cluster__is_given_up_when_no_majority_can_have_it() -> None:
@@ -108,7 +142,7 @@ def test__data_are_wrong__if_most_members_have_others(differing: int, members: i
 
 # Members of etcd
 
-URLS = {name: etcd_url((name, 1)) for name in "abcd"}
+URLS = {name: etcd_host(f"{name}:1").url for name in "abcd"}
 
 
 def member(name: str, *, serves: bool = True) -> ListedMember:
@@ -136,6 +170,27 @@ def test__host_without_data__gets_in_by_one_change_after_the_other(
     listed = [member(each[-1], serves=len(each) == 1) for each in members]
     urls = frozenset(URLS[each] for each in hosts)
     assert admission(listed, URLS["c"], urls, is_expected=is_expected) == change
+
+
+def test__member_that_serves__is_not_replaced_for_a_host_with_an_old_list() -> None:
+    listed, urls = [member(each) for each in "abd"], [URLS[each] for each in "abc"]
+    assert admission(listed, URLS["c"], urls, is_expected=False) == Admission(removes="d0")
+    assert admission(listed, URLS["c"], urls, is_expected=False, serving=["d0"]) == Admission(adds=True)
+
+
+def test__members_without_tls__change_to_it_in_turn_when_all_have_certificates() -> None:
+    def known(name: str, peers: str, clients: str = "https") -> ListedMember:
+        return replace(member(name), peer_urls=(URLS[name].replace("https", peers),), client_urls=(f"{clients}://u",))
+
+    a, b, c = (known(name, "http") for name in "abc")
+    assert needs_plain_port(a, [a, b, c], URLS["a"])
+    assert not needs_plain_port(a, [a], URLS["a"])
+    assert not needs_plain_port(known("a", "https"), [a, b, c], URLS["a"])
+    assert not is_next_to_secure(a, [a, b, known("c", "http", "http")], serving=[])
+    assert is_next_to_secure(a, [a, b, c], serving=[])
+    assert not is_next_to_secure(b, [a, b, c], serving=["a0"])
+    assert not is_next_to_secure(b, [known("a", "https"), b, c], serving=[])
+    assert is_next_to_secure(b, [known("a", "https"), b, c], serving=["a0"])
 
 
 def test__host_that_nobody_names__does_not_get_in() -> None:

@@ -1,0 +1,31 @@
+"""Reads etcd's answer to `Status`, which has fields that the stubs do not know."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from google.protobuf.unknown_fields import UnknownFieldSet
+
+from quaestor_actors.core.etcd.upkeep import EtcdStatus
+
+_ERRORS: Final = 8
+_USED: Final = 9
+"""The numbers of the fields `errors` and `dbSizeInUse`."""
+
+
+def parse_status(status: Any) -> EtcdStatus:
+    """Return the state of a server, from its answer."""
+    unknown = UnknownFieldSet(status)
+    fields = [(field.field_number, field.data) for field in map(unknown.__getitem__, range(len(unknown)))]
+    errors = b" ".join(data for number, data in fields if number == _ERRORS)
+    return EtcdStatus(
+        member_id=f"{status.header.member_id:x}",
+        has_leader=bool(status.leader),
+        is_leader=status.leader == status.header.member_id,
+        revision=status.header.revision,
+        log_index=status.raftIndex,
+        size_bytes=status.dbSize,
+        used_bytes=dict(fields).get(_USED, status.dbSize),
+        is_full=b"NOSPACE" in errors,
+        is_damaged=b"CORRUPT" in errors,
+    )

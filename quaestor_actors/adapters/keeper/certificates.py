@@ -1,0 +1,50 @@
+"""Writes the certificates with which the hosts of a cluster use the etcd of `clusterConfig.etcd`."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from quaestor_actors.adapters.connections.cookie_identity import list_own_addresses, make_identity
+from quaestor_actors.adapters.records.cookie_file import COOKIE_BYTES, read_cookie
+from quaestor_actors.adapters.records.runtime_directory import write_atomically
+from quaestor_actors.core.etcd.flags import AUTHORITY_FILE, HOST_FILE
+
+_LOOPBACK = ("localhost", "127.0.0.1")
+
+
+def write_certificates(directory: Path, *, host_name: str, cookie_file: Path | None) -> None:
+    """Write the certificates into etcd's data directory, unless it has them for this cookie and these addresses.
+
+    Args:
+        directory: the data directory.
+        host_name: the address of this host for others.
+        cookie_file: None: the cluster has one host. Its cookie lasts only for one run, so a random one is used.
+
+    Raises:
+        OperationError: the cookie cannot be used.
+        OSError: the directory cannot be written.
+    """
+    cookie = b"" if cookie_file is None else read_cookie(cookie_file, remedy="start the cluster again")
+    addresses = {host_name, *_LOOPBACK, *(list_own_addresses() if cookie else ())}
+    authority, host = directory / AUTHORITY_FILE, directory / HOST_FILE
+    stamp = authority.with_name("stamp")
+    with suppress(FileNotFoundError):
+        if stamp.read_bytes() == _compute_stamp(cookie, addresses, (authority.read_bytes(), host.read_bytes())):
+            return
+    identity = make_identity(cookie or os.urandom(COOKIE_BYTES), addresses)
+    # etcd reads its certificate and key for each connection. In one file they always belong together.
+    contents = identity.authority.encode(), (identity.certificate + identity.key).encode()
+    for each in (directory, authority.parent):
+        each.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for file, content in zip((authority, host), contents, strict=True):
+        write_atomically(file, content)
+    write_atomically(stamp, _compute_stamp(cookie, addresses, contents))
+
+
+def _compute_stamp(cookie: bytes, addresses: Iterable[str], contents: Iterable[bytes]) -> bytes:
+    """Return a digest of the files and of what they were made from. It also shows that a power cut has torn one."""
+    return hashlib.sha256(repr((cookie, sorted(addresses), *contents)).encode()).hexdigest().encode()

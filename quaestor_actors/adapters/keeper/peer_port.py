@@ -1,0 +1,121 @@
+"""Asks a server of etcd at the port for its peers, as etcd itself does. It answers there even without a majority.
+
+Source: etcd 3.5, `server/etcdserver/api/etcdhttp/peer.go` and `server/etcdserver/corrupt.go`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Mapping
+from contextlib import closing
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from urllib.parse import urlsplit
+
+from quaestor_actors.core.etcd.damage import Digest
+from quaestor_actors.core.etcd.faults import Version, numbers
+from quaestor_actors.core.etcd.founding import HostReport, Silence, from_document
+from quaestor_actors.core.etcd.membership import ListedMember
+
+if TYPE_CHECKING:
+    import ssl
+
+ANSWER_S: Final = 2.0
+"""The deadline of each step of an answer."""
+MEMBERS_PATH: Final = "/members"
+_MAX_BYTES: Final = 1_000_000
+
+
+class PeerTls(NamedTuple):
+    """The files with which the servers of an etcd know each other; None: there is no such file."""
+
+    authority: str | None
+    certificate: str | None
+    key: str | None
+
+    def build_context(self, *, is_server: bool) -> ssl.SSLContext:
+        """Return the settings for one side of a connection. Names are not compared: etcd does that when it joins.
+
+        Raises:
+            OSError: a file cannot be used.
+        """
+        # Imported only where it is needed, because it takes 4 MB.
+        import ssl  # noqa: PLC0415
+
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_server else ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE if self.authority is None else ssl.CERT_REQUIRED
+        if self.authority is not None:
+            context.load_verify_locations(self.authority)
+        if self.certificate is not None:
+            context.load_cert_chain(self.certificate, self.key)
+        return context
+
+
+class KnownCluster(NamedTuple):
+    """A cluster as one of its servers knows it, which may be behind."""
+
+    cluster_id: str
+    members: tuple[ListedMember, ...]
+
+    def find(self, url: str) -> ListedMember | None:
+        """Return the member with a URL; None: there is none."""
+        return next((each for each in self.members if each.is_at(url)), None)
+
+
+async def ask_members(url: str, tls: PeerTls) -> KnownCluster | HostReport | Silence:
+    """Return the cluster of a server. While a cluster's etcd waits for its start, its keeper answers with a report."""
+    answer = await asyncio.to_thread(_get, url, MEMBERS_PATH, tls)
+    if isinstance(answer, Silence):
+        return answer
+    found, cluster_id = answer
+    try:
+        return from_document(found) if isinstance(found, dict) else KnownCluster(cluster_id, tuple(map(_listed, found)))
+    except (ValueError, LookupError, TypeError):
+        return Silence.LOST
+
+
+async def ask_version(url: str, tls: PeerTls) -> Version:
+    """Return the version of a server's cluster, which is that of its oldest member; empty: it does not tell."""
+    match await asyncio.to_thread(_get, url, "/version", tls):
+        case {"etcdcluster": str() as version}, _:
+            return numbers(version)
+    return ()
+
+
+async def ask_digest(url: str, tls: PeerTls, revision: int) -> Digest | None:
+    """Return the digest of a server's data; None: it does not answer, or does not have the revision."""
+    match await asyncio.to_thread(_get, url, "/members/hashkv", tls, json.dumps({"revision": revision})):
+        case {"hash": int() as digest, "compact_revision": int() as compacted}, _:
+            return digest, compacted
+    return None
+
+
+def _get(url: str, path: str, tls: PeerTls, body: str | None = None) -> tuple[Any, str] | Silence:
+    """Return the JSON value of an answer, and the cluster that its header names."""
+    import ssl  # noqa: PLC0415 - as above
+    from http.client import HTTPConnection, HTTPException, HTTPSConnection  # noqa: PLC0415
+
+    parts = urlsplit(url)
+    try:
+        with closing(
+            HTTPSConnection(parts.netloc, timeout=ANSWER_S, context=tls.build_context(is_server=False))
+            if parts.scheme == "https"
+            else HTTPConnection(parts.netloc, timeout=ANSWER_S)
+        ) as connection:
+            connection.request("GET", path, body=body)
+            answer = connection.getresponse()
+            return json.loads(answer.read(_MAX_BYTES)), answer.headers["X-Etcd-Cluster-ID"] or ""
+    except ssl.SSLCertVerificationError:
+        return Silence.FOREIGN
+    except (OSError, HTTPException, ValueError):
+        return Silence.LOST
+
+
+def _listed(member: Mapping[str, Any]) -> ListedMember:
+    return ListedMember(
+        member_id=f"{member['id']:x}",
+        name=member.get("name", ""),
+        peer_urls=tuple(member["peerURLs"]),
+        client_urls=tuple(member.get("clientURLs", ())),
+    )

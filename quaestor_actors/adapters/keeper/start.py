@@ -1,0 +1,139 @@
+"""Starts the etcd of this host: finds the other hosts, and then replaces this process by etcd."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import sys
+from collections.abc import Iterable
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from quaestor_actors.adapters.keeper.hosts import Admitted, KeptEtcd, OtherHosts, ask_hosts
+from quaestor_actors.adapters.keeper.peer_port import ask_version
+from quaestor_actors.core.etcd.faults import Version
+from quaestor_actors.core.etcd.founding import HostReport, Step, founding_token, is_odd, next_step
+from quaestor_actors.core.etcd.membership import CannotJoinError
+
+PAUSE_S: Final = 0.2
+STARTS: Final = "starts etcd"
+INCONSISTENT: Final = "found data inconsistency with peers"
+DIFFERENT: Final = re.compile(r'"found different hash values from remote peer".*"remote-peer-id":"(\w+)"')
+"""etcd ends with the first words if its data differ from those of any other member, whichever of them is damaged. The
+second ones name each such member (`server/etcdserver/corrupt.go`)."""
+DAMAGED: Final = re.compile(
+    r'(?:^panic: |"level":"(?:fatal|panic)").*(?:tocommit\(\d+\) is out of range|crc mismatch|cannot be repaired'
+    r"|max entry size limit|snapshot not found|failed to recover v3 backend|invalid database|checksum error)",
+    re.MULTILINE,
+)
+"""etcd ends with these words if its files are damaged, or older than what it has confirmed, as from a disk's backup."""
+LAST_BYTES: Final = 50_000
+_OUTPUT: Final = Path("/proc/self/fd/2")
+
+
+class Start(NamedTuple):
+    """How etcd starts."""
+
+    arguments: tuple[str, ...]
+    """Those that depend on the other hosts."""
+    joins: Version = ()
+    """The version of the cluster that it joins; empty: it joins none."""
+    checks: bool = True
+    """Whether it compares its data with that of the others. If they differ at its start, it ends."""
+
+
+async def prepare_start(kept: KeptEtcd, others: OtherHosts) -> Start:
+    """Wait until etcd can start, and return how. The output of this process must be that of etcd's previous start.
+
+    Raises:
+        OSError: the data directory cannot be written.
+    """
+    output = _read_last_output()
+    differing = set(DIFFERENT.findall(output)) if INCONSISTENT in output else set()
+    # The data is moved aside only while the others serve without it.
+    is_void = kept.files.is_damaged or bool(DAMAGED.search(output)) or is_odd(len(differing), len(kept.hosts))
+    if kept.others and kept.files.has_database_alone:
+        say(f"starts as a new member, because its log is gone; its previous data is in {kept.files.move_aside()}")
+        is_void = False
+    start = await _find_way_in(kept, others, is_void=is_void)
+    kept.files.note_start()
+    say(STARTS)
+    # If the data of another member are the odd ones, a check would have this etcd end again.
+    return start._replace(checks=bool(kept.others) and not differing)
+
+
+async def _find_way_in(kept: KeptEtcd, others: OtherHosts, *, is_void: bool) -> Start:
+    files = kept.files
+    while True:
+        # An operator may remove the data meanwhile.
+        files.create()
+        reports = await ask_hosts(others, kept.others)
+        own = replace(files.state(), is_void=is_void)
+        next_ = next_step(kept.this.address, own, kept.addresses, reports)
+        match next_.step:
+            case Step.GO_ON_ALONE:
+                say("continues without the other members, because an operator has declared their data lost")
+                return Start(("--force-new-cluster",))
+            case Step.GO_ON | Step.FOUND:
+                if next_.founders:
+                    files.note_founders(next_.founders)
+                everybody = ",".join(f"{each.address}={each.url}" for each in kept.hosts)
+                token = f"--initial-cluster-token={founding_token(next_.founders)}"
+                return Start((f"--initial-cluster={everybody}", "--initial-cluster-state=new", token))
+            case Step.AGREE:
+                files.note_founders(next_.founders)
+                await _wait(kept, "founds etcd together with the other hosts")
+            case Step.MOVE_ASIDE:
+                say(f"starts again as a new member; its previous data is in {files.move_aside()}")
+                is_void = False
+            case Step.WAIT:
+                await _wait(kept, next_.why)
+            case Step.ASK:
+                try:
+                    return await _join(kept, others, next_.asks, own.ticket)
+                except CannotJoinError as error:
+                    await _wait(kept, str(error))
+
+
+async def _join(kept: KeptEtcd, others: OtherHosts, asks: Iterable[str], ticket: str) -> Start:
+    """Have another host take this one in.
+
+    Raises:
+        CannotJoinError: none has.
+    """
+    for host in (each for each in kept.others if each.address in asks):
+        if (admitted := await others.admit(host, ticket)) is not None:
+            await _check_known(kept, others, admitted)
+            kept.files.note_founders({})
+            arguments = f"--initial-cluster={admitted.cluster}", "--initial-cluster-state=existing"
+            return Start(arguments, joins=await ask_version(host.url, kept.tls))
+    raise CannotJoinError("no host answers")
+
+
+async def _check_known(kept: KeptEtcd, others: OtherHosts, admitted: Admitted) -> None:
+    """Check that all know the new member. One that is behind would give etcd the number of the previous one."""
+    for report in (await ask_hosts(others, kept.others)).values():
+        if isinstance(report, HostReport) and report.members is not None and admitted.member_id not in report.members:
+            raise CannotJoinError("not all hosts know this one yet")
+
+
+async def _wait(kept: KeptEtcd, reason: str) -> None:
+    if kept.files.waits != reason:
+        say(reason)
+        kept.files.waits = reason
+    await asyncio.sleep(PAUSE_S)
+
+
+def _read_last_output() -> str:
+    """Return the end of what etcd has written since its previous start."""
+    if not _OUTPUT.is_file():
+        return ""
+    with _OUTPUT.open("rb") as stream:
+        stream.seek(max(0, _OUTPUT.stat().st_size - LAST_BYTES))
+        return stream.read().decode(errors="replace").rpartition(f"quaestor: {STARTS}")[2]
+
+
+def say(text: str) -> None:
+    """Write a line to etcd's output."""
+    sys.stderr.write(f"quaestor: {text}\n")

@@ -1,0 +1,124 @@
+"""Finds the data directory of a cluster's etcd, and notices a configuration that would leave its data behind."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from quaestor_actors.core.etcd.flags import flag_of, flags_of
+from quaestor_actors.files import bounded
+from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.files.folder_names import current_folder
+from quaestor_actors.files.paths import absolute, is_folder, require_answer
+
+if TYPE_CHECKING:
+    from quaestor_actors.config.keys.agents import AgentSection
+    from quaestor_actors.config.yaml.report import Place, Report
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DataPlaces:
+    """The values on which the place of etcd's data depends."""
+
+    cluster: str
+    directory: Path
+    """Relative paths start here."""
+    environ: Mapping[str, str]
+
+    def locate(self, agent: AgentSection, port: int) -> Path | None:
+        """Return the data directory of an etcd with derived arguments; None: this user has no home for the default.
+
+        The default is not among the files of a run, because the data must survive a reboot.
+        """
+        if (given := agent.section.keys.data_directory) is not None:
+            return Path(absolute(self.directory / given))
+        state = _state_directory(self.environ)
+        return None if state is None else state / "quaestor" / self.cluster / f"etcd-{port}"
+
+
+def means_derived_data(agent: AgentSection, places: DataPlaces, port: int) -> bool:
+    """Return whether an agent with `executablePath` and without `hosts` names only the program of the cluster's etcd.
+
+    Such an agent is started as it is written. But without a place for its data, etcd would begin empty in the current
+    directory. Unless it has done so before, `dataDirectory` or the data in the default one show what is meant.
+    """
+    section, keys = agent.section, agent.section.keys
+    if keys.process_count != 1 or section.broken & {"commandLineArguments", "environmentVariables"} or keys.env_file:
+        return False
+    variables = {flag: value for name, value in keys.environment_variables.items() if (flag := flag_of(name))}
+    flags = variables | flags_of(shlex.split(keys.command_line_arguments))
+    if flags.keys() & {"data-dir", "config-file"} or "ETCD_DATA_DIR" in places.environ:
+        return False
+    starts = (places.directory / (keys.working_directory or ""), current_folder())
+    if any(_has_data(start / f"{flags.get('name', 'default')}.etcd") for start in starts):
+        return False
+    path = places.locate(agent, port)
+    return keys.data_directory is not None or (path is not None and _has_data(path))
+
+
+def check_data_directory(agent: AgentSection, places: DataPlaces, port: int, report: Report) -> str:
+    """Return the absolute path of the data; report a directory that etcd cannot use, and data that it leaves behind."""
+    section, keys = agent.section, agent.section.keys
+    is_default = keys.data_directory is None
+    if is_default and keys.user is not None and not section.broken & {"user", "dataDirectory"}:
+        report.fault(section.place_of("user"), f"needs dataDirectory, a directory that {keys.user} can write")
+    place = agent.type_place if is_default else section.place_of("dataDirectory")
+    if (path := places.locate(agent, port)) is None:
+        report.fault(place, "needs dataDirectory, as this user has no home directory")
+        return ""
+    if keys.user is None:
+        _check_writable(path, place=place, report=report)
+    if keys.process_count and not _has_data(path) and (other := _find_other_data(places)) is not None:
+        report.warn(place, f"{path} has no data, and {other} has; if that is this etcd's, name it in dataDirectory")
+    return str(path)
+
+
+def _find_other_data(places: DataPlaces) -> Path | None:
+    """Return a default directory with data: that of another port, or of an etcd that was started as written."""
+    found = [places.directory / "default.etcd"]
+    if (state := _state_directory(places.environ)) is not None:
+        with suppress(OSError):
+            parent = state / "quaestor" / places.cluster
+            found += bounded.read(str(parent), lambda: sorted(parent.glob("etcd-*")))
+    return next(filter(_has_data, found), None)
+
+
+def _has_data(directory: Path) -> bool:
+    log = str(directory / "member" / "wal")
+    try:
+        return bounded.read(log, os.path.exists, log)
+    except UnresponsiveError:
+        return False
+
+
+def _state_directory(environ: Mapping[str, str]) -> Path | None:
+    """Return the folder for this user's lasting data; None: the user has no home directory, as in some containers."""
+    if os.geteuid() == 0:
+        return Path("/var/lib")
+    if state := environ.get("XDG_STATE_HOME"):
+        return Path(state)
+    try:
+        return Path.home() / ".local" / "state"
+    except RuntimeError:
+        return None
+
+
+def _check_writable(path: Path, *, place: Place, report: Report) -> None:
+    """Report a path that is not a folder, or that this user can neither write nor create."""
+    try:
+        require_answer(path)
+    except UnresponsiveError as error:
+        report.lack(place, str(error))
+        return
+    # os.path.lexists, because Path.exists raises if a folder may not be entered.
+    nearest = next(each for each in (path, *path.parents) if os.path.lexists(each))
+    if not is_folder(nearest):
+        report.lack(place, f"{nearest} is not a directory, and etcd needs {path}; name another dataDirectory")
+    elif not os.access(nearest, os.W_OK | os.X_OK):
+        message = f"this user cannot write {nearest}, and etcd needs {path}; name another dataDirectory"
+        report.lack(place, message)

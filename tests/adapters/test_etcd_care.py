@@ -1,0 +1,115 @@
+"""The keeper keeps real servers of etcd small, and has a full one take changes again."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from datetime import datetime
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+from support.etcd import EtcdCluster, run_etcd
+from support.stores import DEADLINE_S, on_loop
+
+from quaestor_actors.adapters.etcd.members import EtcdMembers
+from quaestor_actors.adapters.keeper.care import EtcdCare
+from quaestor_actors.adapters.keeper.cluster_etcd import read_kept_etcd, read_rules
+from quaestor_actors.adapters.keeper.cluster_hosts import ClusterHosts
+from quaestor_actors.adapters.keeper.member_care import MemberCare
+from quaestor_actors.core.etcd import upkeep
+from quaestor_actors.core.etcd.flags import flags_of
+from quaestor_actors.core.store import StoreError, StoreFullError
+
+QUOTA = 4_000_000
+SMALL = (f"--quota-backend-bytes={QUOTA}", "--backend-batch-limit=1", *upkeep.own_arguments(()))
+VALUE = "x" * 100_000
+
+
+@pytest.fixture(autouse=True)
+def _haste(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upkeep, "PAUSE_S", 0.05)
+    monkeypatch.setattr(upkeep, "BUSY_PAUSE_S", 0.05)
+
+
+@asynccontextmanager
+async def connected(cluster: EtcdCluster, number: int = 0) -> AsyncIterator[EtcdMembers]:
+    spec = cluster.spec(endpoints=(cluster.nodes[number].endpoint,))
+    store = EtcdMembers(spec, environ={}, log=logging.getLogger("test"))
+    try:
+        yield store
+    finally:
+        await store.close()
+
+
+async def keep(cluster: EtcdCluster, number: int) -> None:
+    """Do what the keeper actor of a host does."""
+    flags = flags_of(cluster.nodes[number].plan.command)
+    kept, rules = read_kept_etcd(flags, directory=Path(), owner=None), read_rules(flags)
+    others = ClusterHosts(kept, cluster.spec(), rules, environ={}, has_cookie=False)
+    async with connected(cluster, number) as store:
+        care = EtcdCare(store, rules)
+        care.members = MemberCare(kept, store, others, restart=pytest.fail, report=lambda _: None)
+        try:
+            await care.run()
+        finally:
+            await others.close()
+
+
+@asynccontextmanager
+async def kept(cluster: EtcdCluster) -> AsyncIterator[None]:
+    async with asyncio.timeout(DEADLINE_S), asyncio.TaskGroup() as tasks:
+        keepers = [tasks.create_task(keep(cluster, number)) for number in range(len(cluster.nodes))]
+        yield
+        for each in keepers:
+            each.cancel()
+
+
+async def is_taken(store: EtcdMembers, key: str, value: str) -> bool:
+    with suppress(StoreError):
+        return await store.put(key, value) > 0
+    await asyncio.sleep(0.05)
+    return False
+
+
+@on_loop
+async def test__full_etcd__is_defragmented_one_member_at_a_time_and_takes_changes_again(tmp_path: Path) -> None:
+    with run_etcd(tmp_path, *SMALL, "--logger=zap", "--log-level=info", size=3) as cluster:
+        async with connected(cluster) as store:
+            await store.put("first", "value")
+            with suppress(StoreFullError):
+                while await store.put("large", VALUE):
+                    pass
+            async with kept(cluster):
+                while not await is_taken(store, "large", VALUE):
+                    pass
+            assert [each.value for each in (await store.get("first")).entries] == ["value"]
+        lines = re.findall(
+            r'.*"msg":"(?:finished )?defragment.*"path".*', "".join(each.log() for each in cluster.nodes)
+        )
+        times = sorted((datetime.fromisoformat(each["ts"]), each["path"]) for each in map(json.loads, lines))
+        assert len({path for _, path in times}) == 3
+        # Each line about a start is followed by that about the end, of the same member.
+        assert all(first[1] == second[1] for first, second in list(pairwise(times))[::2])
+
+
+@pytest.mark.long
+@on_loop
+async def test__key_that_is_rewritten__never_fills_etcd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upkeep, "MEMORY_BYTES", QUOTA)
+    monkeypatch.setattr(upkeep, "MEMORY_ENTRIES", 300)
+    with run_etcd(tmp_path, *SMALL) as cluster:
+        async with connected(cluster) as store, kept(cluster):
+            for _ in range(3 * QUOTA // len(VALUE)):
+                await store.put("large", VALUE)
+                # As fast as the keeper follows, however busy this machine is.
+                while (await store.status()).used_bytes > QUOTA / 2:
+                    await store.put("small", "")
+                    await asyncio.sleep(0.02)
+            while (status := await store.status()).log_index < status.revision + upkeep.MEMORY_ENTRIES:  # noqa: ASYNC110 - no event
+                await asyncio.sleep(0.02)
+            assert status.size_bytes < QUOTA
