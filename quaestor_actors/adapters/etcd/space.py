@@ -24,6 +24,8 @@ from quaestor_actors.core.store import StoreDeniedError, StoreError
 from quaestor_actors.errors import OperationError
 
 INTERVAL_S = 10.0
+FIRST_INTERVAL_S = 2.0
+"""Until the first answer: etcd may start together with its reader."""
 QUOTA_INTERVAL_S = 600.0
 """The quota changes only with a restart of etcd, and the page that has it costs far more than the sizes."""
 TIMEOUT_S = 2.0
@@ -58,7 +60,7 @@ class SpaceReader:
             while True:
                 if (space := await self.read()) is not None and space != last:
                     report(last := space)
-                await asyncio.sleep(INTERVAL_S)
+                await asyncio.sleep(FIRST_INTERVAL_S if last is None else INTERVAL_S)
 
     async def aclose(self) -> None:
         """Close all connections."""
