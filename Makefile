@@ -136,8 +136,8 @@ changes: $(TEST_READY)  ## Measure what good and bad changes of the configuratio
 outages: $(TEST_READY)  ## Let etcd go away in every way, ten times each (about 25 minutes)
 	QUAESTOR_OUTAGE_ROUNDS=10 QUAESTOR_OUTAGE_SECONDS=60 $(BIN)/python -m pytest -q tests/cluster/test_outages.py
 
-histories: $(TEST_READY)  ## Use a shared state on three hosts that fail, as root, and judge each answer (an hour)
-	QUAESTOR_HISTORY_ROUNDS=30 $(BIN)/python -m pytest -q tests/peers/test_histories.py
+histories: $(TEST_READY)  ## Use a shared state on three hosts that fail, as root, and cut the power of a cluster's etcd (80 minutes)
+	QUAESTOR_HISTORY_ROUNDS=30 $(BIN)/python -m pytest -q tests/cluster/test_etcd_histories.py tests/peers/test_histories.py
 
 limits: $(TEST_READY) $(KERNEL)  ## Try limits of memory and processors in virtual machines; needs qemu (about 15 minutes)
 	PYTHONPATH=tests $(BIN)/python -m support.small_machine $(KERNEL) tests/limits

@@ -12,6 +12,7 @@ clusterConfig:
   # strategy: one_for_one                  # which agents start afresh with one that gave up
   # autoShutdown: never                    # or any_significant, all_significant: stops when their work is done
   # logLevel: info                         # debug, info, warning, error
+  # etcd: true                             # keeps the registry in an etcd of its own; see examples/etcd
   # metrics: {port: 9150}                  # for Prometheus, on 127.0.0.1; default: none
   # api: {port: 5180}                      # HTTP API and web page, on 127.0.0.1; default: none
   # notify: {ops: {program: /usr/local/bin/page}}  # who hears of incidents, also by webhook or mail; default: nobody
@@ -54,9 +55,3 @@ agents:
 
   - agentType: LoadBalancer                # without executablePath: the balancer inside the cluster,
                                            # set up in quaestor.loadbalancer.config.yml
-
-  # etcd, for a registry that several machines share: pip install 'quaestor-actors[etcd]'; see examples/etcd.
-  # - agentType: KeyValueStore             # without executablePath: the etcd of that package
-  #   ports: [2379]
-  #   hosts: [10.0.0.1, 10.0.0.2, 10.0.0.3]  # the same list on each of them; none: this machine alone
-  #   processCount: 1                      # 0: somebody else runs it

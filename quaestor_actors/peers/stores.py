@@ -231,8 +231,8 @@ def _of_cluster(mark: str) -> StoreSpec | None:
         return None
     if not cluster.stores and cluster.has_other_hosts:
         raise UnusableMessageError(
-            "this service's cluster has several hosts and no etcd, so each host would have a leader of its own: add a "
-            "KeyValueStore agent to its configuration, or name an etcd in `etcd`"
+            "this service's cluster has several hosts and no etcd, so each host would have a leader of its own: set "
+            "etcd: true in its clusterConfig, or name an etcd in `etcd`"
         )
     return next(iter(cluster.stores), None)
 

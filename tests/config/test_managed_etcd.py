@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from support.etcd import program
 
-from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, LoadedCluster, load_cluster
+from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, load_cluster
 from quaestor_actors.config.checks.this_host import (
     NotThisHostError,
     addresses_of,
@@ -340,9 +340,9 @@ def test__localhost_in_a_shared_registry__is_a_warning(tmp_path: Path) -> None:
 def test__examples__load_without_warnings(tmp_path: Path) -> None:
     folder = shutil.copytree(EXAMPLES, tmp_path / "examples") / "etcd"
     assert load_cluster(folder / "one_machine", environ={"XDG_STATE_HOME": str(tmp_path)}).warnings == ()
-    for name in (CLUSTER_FILE, LOAD_BALANCER_FILE):
-        file = folder / "three_hosts" / name
-        file.write_text(file.read_text().replace("10.0.0.", "127.0.0.").replace("# hostName", "hostName"))
-    loaded = load_cluster(folder / "three_hosts", environ={"XDG_STATE_HOME": str(tmp_path)})
+    file = folder / "three_hosts" / CLUSTER_FILE
+    file.write_text(file.read_text().replace("10.0.0.", "127.0.0."))
+    environ = {"XDG_STATE_HOME": str(tmp_path), "QUAESTOR_COOKIE": "c" * 64}
+    loaded = load_cluster(folder / "three_hosts", environ=environ, host="a1")
     assert loaded.warnings == ()
     assert loaded.spec.stores[0].endpoints == tuple((f"127.0.0.{number}", 2379) for number in (1, 2, 3))
