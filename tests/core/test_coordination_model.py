@@ -29,6 +29,7 @@ class Hosts(RuleBasedStateMachine):
     """Three hosts and two floating agents, under the faults of hosts, of the network, and of etcd's servers."""
 
     world: World
+    has_scaled = False
 
     @initialize(
         seed=st.integers(0, 10_000),
@@ -136,8 +137,17 @@ class Hosts(RuleBasedStateMachine):
 
     @rule()
     def converge(self) -> None:
+        if self.has_scaled:
+            # Until a host has declared the change, the places of its previous configuration may stay.
+            self.halt_leaving()
+        self.has_scaled = False
         self.world.heal()
         self.world.converge()
+
+    def halt_leaving(self) -> None:
+        for machine in self.world.machines.values():
+            if machine.is_leaving:
+                machine.halt()
 
     def teardown(self) -> None:
         if hasattr(self, "world"):
@@ -161,6 +171,7 @@ class Faults(Hosts):
     def scale(self, workers: int, then_s: float) -> None:
         agents = Floating(agent="Worker", count=workers), CRON
         self.world.scale(*(agent for agent in agents if agent.count))
+        self.has_scaled = True
         self.world.run(then_s)
 
 
@@ -222,9 +233,7 @@ class Deploys(Hosts):
 
     def settle(self) -> None:
         """End all faults, and let all hosts declare their configurations."""
-        for machine in self.world.machines.values():
-            if machine.is_leaving:
-                machine.halt()
+        self.halt_leaving()
         self.world.heal()
         self.world.recover()
 
