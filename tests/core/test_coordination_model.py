@@ -6,6 +6,7 @@ configurations differ.
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
@@ -249,4 +250,4 @@ class Deploys(Hosts):
 Faults.TestCase.settings = settings(max_examples=examples(60), stateful_step_count=20)
 test_any_faults = Faults.TestCase
 Deploys.TestCase.settings = settings(max_examples=examples(15), stateful_step_count=20)
-test_configurations_that_differ = Deploys.TestCase
+test_configurations_that_differ = pytest.mark.long(Deploys.TestCase)
