@@ -33,6 +33,7 @@ class EtcdHosts:
         self.cookie = os.urandom(32)
         self.running: dict[str, Cluster] = {}
         self._directory = directory
+        self._etcdctl = str(program("etcdctl"))
         self._admin_port = free_port()
         self._is_secured: dict[str, bool] = {}
 
@@ -49,7 +50,7 @@ class EtcdHosts:
         cluster = self.running[host] = make_cluster(directory, workers=0)
         self._is_secured[host] = is_secured
         keys = {"peerPort": self.peer_port, "dataDirectory": "data", "commandLineArguments": HASTE}
-        section: dict[str, Any] = {"name": cluster.name, "applyChanges": "manual", "memberMaxShutdownTimeSeconds": 5}
+        section: dict[str, Any] = {"name": cluster.name, "memberMaxShutdownTimeSeconds": 5}
         if hosts:
             addresses = {each: {"address": address_of(each), "adminPort": self._admin_port} for each in hosts}
             section |= {"cookieFile": "cookie", "hosts": addresses}
@@ -80,9 +81,11 @@ class EtcdHosts:
         """Run etcdctl at a host, and return its output; None: it has failed."""
         files = self.data(host) / "cookie-tls"
         tls = [f"--cacert={files}/authority.pem", f"--cert={files}/host.pem", f"--key={files}/host.pem"]
-        command = [str(program("etcdctl")), f"--endpoints={address_of(host)}:{self.port}", "--command-timeout=2s"]
+        command = [self._etcdctl, f"--endpoints={address_of(host)}:{self.port}", "--command-timeout=2s"]
         done = subprocess.run(
             [*command, *(tls if self._is_secured[host] else ()), *arguments],
+            # A command on the main thread changes the environment for a moment.
+            env={},
             capture_output=True,
             text=True,
             timeout=PATIENCE_S,

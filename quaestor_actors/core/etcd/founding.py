@@ -260,7 +260,7 @@ def explain_no_majority(reports: Mapping[str, HostReport | Silence], *, alone_fi
         return _explain_foreign(foreign)
     if hosts - len(empty) < majority_of(hosts):
         return (
-            f"no majority: {names(empty)} {_have(empty)} no data; if that is for good, go on with the data of this "
+            f"no majority: {names(empty)} {_have(empty)} no data; if that is for good, continue with the data of this "
             f"host alone: touch {alone_file}"
         )
     without = f"; {names(empty)} {_have(empty)} no data" if empty else ""

@@ -178,7 +178,7 @@ def _refuse_other_data(old: ClusterSpec, new: ClusterSpec) -> str | None:
     if not is_kept or has_other_members(before) or first == second:
         return None
     return (
-        f"etcd has its data in {first}, and would go on with {second}; keep the directory in dataDirectory, or run "
+        f"etcd has its data in {first}, and would continue with {second}; keep the directory in dataDirectory, or run "
         "`quaestor down --members`, move the directory, and start the cluster again"
     )
 
