@@ -53,6 +53,7 @@ def test__one_machine__grows_to_three_and_a_replaced_host_takes_no_place_back(ho
 
 @pytest.mark.timeout(400)
 def test__etcd_without_tls__is_secured_with_its_data_and_goes_on_alone_at_an_operator_s_word(hosts: EtcdHosts) -> None:
+    hosts.settings = {"applyChanges": "manual"}
     hosts.launch("a1", THREE, is_secured=False)
     hosts.launch("a2", THREE, is_secured=False)
     hosts.expect_reason("a1", f"the first start needs all hosts at once, and 127.0.0.3:{hosts.port} does not answer")
@@ -60,10 +61,7 @@ def test__etcd_without_tls__is_secured_with_its_data_and_goes_on_alone_at_an_ope
     hosts.expect_serving(THREE)
     assert hosts.ctl("a1", "put", "key", "value")
 
-    # The procedure of docs/etcd.md.
-    for host in THREE:
-        assert hosts.running[host].run("down", "--members").returncode == 0
-    hosts.launch_all(THREE)
+    hosts.secure(THREE)
     hosts.expect_members("a1", THREE, "https")
     hosts.expect_serving(THREE)
     assert value_at(hosts, "a2") == "value\n"

@@ -31,6 +31,8 @@ class EtcdHosts:
         """Start none yet."""
         self.port, self.peer_port = free_port(), free_port()
         self.cookie = os.urandom(32)
+        self.settings: dict[str, Any] = {}
+        """Further keys of `clusterConfig`."""
         self.running: dict[str, Cluster] = {}
         self._directory = directory
         self._etcdctl = str(program("etcdctl"))
@@ -41,25 +43,36 @@ class EtcdHosts:
         """Return the data directory of a host."""
         return self._directory / host / "data"
 
-    def launch(self, host: str, hosts: Sequence[str], *, is_secured: bool = True) -> Cluster:
+    def launch(self, host: str, hosts: Sequence[str], *, is_secured: bool = True) -> None:
         """Start a host with a list of hosts, without waiting for etcd. With no list it is a single machine."""
         directory = self._directory / host
         directory.mkdir(exist_ok=True)
         (directory / "cookie").touch(mode=0o600)
         (directory / "cookie").write_bytes(self.cookie)
         cluster = self.running[host] = make_cluster(directory, workers=0)
+        self._write(host, hosts, is_secured=is_secured)
+        cluster.start_launcher("cluster", "-c", directory, *(["--host", host] if hosts else []))
+
+    def secure(self, hosts: Sequence[str]) -> None:
+        """Change the running hosts to `clusterConfig.etcd`, as docs/etcd.md says."""
+        self._write(hosts[0], hosts, is_secured=True)
+        done = self.running[hosts[0]].run("apply", "--hosts", "all", "--carry", "--yes")
+        assert done.returncode == 0, done.stdout + done.stderr
+        self._is_secured = dict.fromkeys(hosts, True)
+
+    def _write(self, host: str, hosts: Sequence[str], *, is_secured: bool) -> None:
         self._is_secured[host] = is_secured
+        cluster = self.running[host]
         keys = {"peerPort": self.peer_port, "dataDirectory": "data", "commandLineArguments": HASTE}
         section: dict[str, Any] = {"name": cluster.name, "memberMaxShutdownTimeSeconds": 5}
+        section |= self.settings
         if hosts:
             addresses = {each: {"address": address_of(each), "adminPort": self._admin_port} for each in hosts}
             section |= {"cookieFile": "cookie", "hosts": addresses}
         agent = {"agentType": "KeyValueStore", "ports": [self.port], "hosts": list(hosts), **keys}
         document = {"clusterConfig": {**section, "etcd": {"port": self.port, **keys}}, "agents": []}
         text = json.dumps(document if is_secured else {"clusterConfig": section, "agents": [agent]})
-        (directory / "quaestor.cluster.config.yml").write_text(text)
-        cluster.start_launcher("cluster", "-c", directory, *(["--host", host] if hosts else []))
-        return cluster
+        (cluster.directory / "quaestor.cluster.config.yml").write_text(text)
 
     def launch_all(self, hosts: Sequence[str], *, is_secured: bool = True) -> None:
         """Start these hosts, and wait until their etcds serve."""
