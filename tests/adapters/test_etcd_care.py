@@ -46,9 +46,9 @@ async def connected(cluster: EtcdCluster, number: int = 0) -> AsyncIterator[Etcd
         await store.close()
 
 
-async def keep(cluster: EtcdCluster, number: int) -> None:
+async def keep(cluster: EtcdCluster, number: int, *arguments: str) -> None:
     """Do what the keeper actor of a host does."""
-    flags = flags_of(cluster.nodes[number].plan.command)
+    flags = flags_of([*cluster.nodes[number].plan.command, *arguments])
     kept, rules = read_kept_etcd(flags, directory=Path(), owner=None), read_rules(flags)
     others = ClusterHosts(kept, cluster.spec(), rules, environ={}, has_cookie=False)
     async with connected(cluster, number) as store:
@@ -95,6 +95,16 @@ async def test__full_etcd__is_defragmented_one_member_at_a_time_and_takes_change
         assert len({path for _, path in times}) == 3
         # Each line about a start is followed by that about the end, of the same member.
         assert all(first[1] == second[1] for first, second in list(pairwise(times))[::2])
+
+
+@on_loop
+async def test__another_etcd_at_the_port__is_left_alone(tmp_path: Path) -> None:
+    with run_etcd(tmp_path, *SMALL) as cluster:
+        before = cluster.ctl("member", "list")
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(10 * upkeep.PAUSE_S):
+                await keep(cluster, 0, f"--data-dir={tmp_path}/own", "--initial-advertise-peer-urls=http://127.0.0.1:1")
+        assert cluster.ctl("member", "list") == before
 
 
 @pytest.mark.long

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+import pwd
 import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from urllib.request import urlopen
 
 import pytest
@@ -16,7 +18,7 @@ from support.etcd import EtcdCluster, program, run_etcd
 from support.waiting import wait_until
 
 from quaestor_actors.adapters.etcd.wal import identity_in
-from quaestor_actors.adapters.members.etcd_start import StartOptions, build_start
+from quaestor_actors.adapters.members.etcd_start import EtcdAccount, StartOptions, build_start
 from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, etcd_arguments
 
 NEW = "127.0.0.2"
@@ -175,6 +177,24 @@ def test__etcd_with_users__names_the_commands_and_takes_the_place_that_they_make
         for command in new.log.read_text().rpartition("run: ")[2].split(", then "):
             cluster.ctl("--user=root:secret", *command.split()[1:])
         wait_until(lambda: has_joined(cluster), 20, "the new member")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can name another user")
+def test__etcd_of_another_user__is_prepared_by_root_and_runs_as_that_user() -> None:
+    user = pwd.getpwnam("nobody")
+    with TemporaryDirectory() as name:
+        directory = Path(name)
+        os.chown(directory, user.pw_uid, user.pw_gid)
+        (etcd := directory / "etcd").write_text('#!/bin/sh\necho "$(id -u) $(id -G) $HOME"\n')
+        etcd.chmod(0o755)
+        listener = EtcdListener(host=NEW, address=NEW, port=1)
+        member = EtcdMember(clients=listener, peers=listener, hosts=(NEW,), data_directory=f"{name}/data", token="c")  # noqa: S106
+        options = StartOptions(account=EtcdAccount(user.pw_uid, user.pw_gid, [user.pw_gid]))
+        command, environment = build_start([str(etcd), *etcd_arguments(member)], {**os.environ, "HOME": name}, options)
+        assert "HOME" not in environment
+        done = subprocess.run(command, env=environment, cwd=name, stdout=subprocess.PIPE, text=True, check=True)
+        assert done.stdout == f"{user.pw_uid} {user.pw_gid} {name}\n"
+        assert {each.stat().st_uid for each in directory.glob("data/**/*")} == {user.pw_uid}
 
 
 @pytest.mark.parametrize("content", [b"", b"no log", b"\xff" * 5000, bytes(64)])

@@ -56,6 +56,9 @@ class EtcdCare:
         except StoreError as error:
             self._log.debug("etcd does not tell its status: %s", error)
             self._status = None
+        if self._status is not None and self.members is not None and not self.members.is_own(self._status):
+            # The cluster has adopted another etcd that had the port, such as the service of the distribution.
+            self._status = None
         self._is_checked.set()
         status, state, self._upkeep = self._status, self._upkeep, None
         if status is None or not status.has_leader:

@@ -52,6 +52,7 @@ class MemberCare:
         self.reports: Mapping[str, HostReport | Silence] = {}
         """Those of the other hosts, while etcd runs and does not serve."""
         self._store, self._restart_etcd = store, restart
+        self._member_id = ""
         self._start = ""
         """The start of etcd that the next three fields are about."""
         self._is_compared = False
@@ -63,6 +64,12 @@ class MemberCare:
         if kept.hosts != self.kept.hosts:
             self._members_at = -inf
         self.kept, self.others = kept, others
+
+    def is_own(self, status: EtcdStatus) -> bool:
+        """Return whether a server is the one that has this host's data."""
+        if status.member_id != self._member_id:
+            self._member_id = self.kept.files.state().member_id
+        return status.member_id == self._member_id
 
     async def check(self, status: EtcdStatus | None) -> None:
         """Do what is due; `status` is that of this host's etcd, or None if it does not answer."""
