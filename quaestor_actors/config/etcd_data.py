@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.etcd.flags import flag_of, flags_of
+from quaestor_actors.core.etcd.flags import STARTED_FILE, flag_of, flags_of
 from quaestor_actors.files import bounded
 from quaestor_actors.files.bounded import UnresponsiveError
 from quaestor_actors.files.folder_names import current_folder
@@ -66,15 +66,18 @@ def check_data_directory(agent: AgentSection, places: DataPlaces, port: int, rep
     section, keys = agent.section, agent.section.keys
     is_default = keys.data_directory is None
     if is_default and keys.user is not None and not section.broken & {"user", "dataDirectory"}:
-        report.fault(section.place_of("user"), f"needs dataDirectory, a directory that {keys.user} can write")
+        report.fault(section.place_of("user"), f"needs dataDirectory, a directory that the user {keys.user} can write")
     place = agent.type_place if is_default else section.place_of("dataDirectory")
     if (path := places.locate(agent, port)) is None:
         report.fault(place, "needs dataDirectory, as this user has no home directory")
         return ""
     if keys.user is None:
         _check_writable(path, place=place, report=report)
-    if keys.process_count and not _has_data(path) and (other := _find_other_data(places)) is not None:
-        report.warn(place, f"{path} has no data, and {other} has; if that is this etcd's, name it in dataDirectory")
+    if keys.process_count and not _has_data(path):
+        if (other := _find_other_data(places)) is not None:
+            report.warn(place, f"{path} has no data, and {other} has; if that is this etcd's, name it in dataDirectory")
+        elif len(keys.hosts) <= 1 and _exists(path / STARTED_FILE) and not _exists(path / "member"):
+            report.warn(place, f"the data in {path} is gone, so etcd starts empty; `quaestor restore` loads a backup")
     return str(path)
 
 
@@ -89,9 +92,12 @@ def _find_other_data(places: DataPlaces) -> Path | None:
 
 
 def _has_data(directory: Path) -> bool:
-    log = str(directory / "member" / "wal")
+    return _exists(directory / "member" / "wal")
+
+
+def _exists(path: Path) -> bool:
     try:
-        return bounded.read(log, os.path.exists, log)
+        return bounded.read(str(path), os.path.exists, str(path))
     except UnresponsiveError:
         return False
 

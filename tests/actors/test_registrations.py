@@ -74,6 +74,7 @@ OF_AGENTS: dict[str, Any] = {
     "shutdown_action": ShutdownAction.NONE,
     "places": ("/srv/nowhere",),
     "links": (("/srv/current", "/srv/42"),),
+    "is_program_found": True,
     "secrets": (("PASSWORD", "new"),),
     "missing_env_file": "/srv/nowhere.env",
 }

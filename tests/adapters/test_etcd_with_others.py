@@ -18,6 +18,7 @@ from support.etcd import EtcdCluster, program, run_etcd
 from support.waiting import wait_until
 
 from quaestor_actors.adapters.etcd.wal import identity_in
+from quaestor_actors.adapters.keeper.start import CRASHES
 from quaestor_actors.adapters.members.etcd_start import EtcdAccount, StartOptions, build_start
 from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, etcd_arguments
 
@@ -135,21 +136,48 @@ def test__member_that_has_lost_its_data__waits_for_the_others_and_joins_as_a_new
     assert (new.data / "member.unused-1" / "snap" / "db").exists()
 
 
+def damage_log(new: Newcomer, _cluster: EtcdCluster) -> None:
+    with next(new.data.glob("member/wal/*.wal")).open("r+b") as stream:
+        stream.seek(300)
+        stream.write(b"damage")
+
+
+def cut_database(new: Newcomer, _cluster: EtcdCluster) -> None:
+    os.truncate(new.data / "member" / "snap" / "db", 9000)
+
+
+def copy_other_disk(new: Newcomer, cluster: EtcdCluster) -> None:
+    shutil.rmtree(new.data)
+    shutil.copytree(cluster.nodes[0].plan.folder / "data", new.data, ignore=shutil.ignore_patterns("*.tmp"))
+
+
 @pytest.mark.long
-@pytest.mark.parametrize("file", ["snap/db", "wal/0000000000000000-0000000000000000.wal"])
-def test__member_with_a_damaged_file__joins_as_a_new_one(cluster: EtcdCluster, tmp_path: Path, file: str) -> None:
+def test__member_with_damaged_or_copied_data__joins_as_a_new_one(cluster: EtcdCluster, tmp_path: Path) -> None:
     new = Newcomer(cluster, tmp_path)
     add(cluster, new)
     with new.run():
         wait_until(lambda: has_joined(cluster), 20, "the new member")
-    with (new.data / "member" / file).open("r+b") as stream:
-        stream.seek(0 if file == "snap/db" else 300)
-        stream.write(b"damage" * (2000 if file == "snap/db" else 2))
-    with new.run() as process:
-        assert process.wait(20)
-    with new.run():
-        new.expect("starts again as a new member")
-        wait_until(lambda: new.log.read_text().count("starts etcd") == 3 and has_joined(cluster), 20, "the new member")
+    for harm, crashes in ((damage_log, 1), (cut_database, CRASHES), (copy_other_disk, 0)):
+        before = identity_in(new.data / "member" / "wal")
+        harm(new, cluster)
+        void = {None, before, identity_in(new.data / "member" / "wal")}
+        for _ in range(crashes):
+            with new.run() as process:
+                assert process.wait(20)
+        with new.run():
+            wait_until(lambda void=void: identity_in(new.data / "member" / "wal") not in void, 20, harm.__name__)
+            wait_until(lambda: has_joined(cluster), 20, "the new member")
+
+
+def test__only_member_without_its_log__does_not_start_and_names_the_remedy(tmp_path: Path) -> None:
+    with run_etcd(tmp_path, "--backend-batch-limit=1") as cluster:
+        cluster.ctl("put", "key", "value")
+    (node,) = cluster.nodes
+    shutil.rmtree(node.plan.folder / "data" / "member" / "wal")
+    command, environment = build_start(node.plan.command, os.environ, StartOptions())
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=20, check=False)
+    assert done.returncode == 1
+    assert "its log is gone" in done.stderr
 
 
 @pytest.mark.long

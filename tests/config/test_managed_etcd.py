@@ -290,7 +290,7 @@ def test__data__of_a_user_without_home__need_a_directory(tmp_path: Path, monkeyp
 @AS_ROOT
 def test__data__of_another_user__need_a_directory(tmp_path: Path) -> None:
     assert complaints(tmp_path, "user: nobody") == [
-        "4:9: agents[0].user: needs dataDirectory, a directory that nobody can write"
+        "4:9: agents[0].user: needs dataDirectory, a directory that the user nobody can write"
     ]
     assert managed(tmp_path, "user: nobody").user == "nobody"
 

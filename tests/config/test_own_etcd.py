@@ -121,3 +121,20 @@ def test__another_default_directory__is_refused_while_the_cluster_runs_and_named
     assert "etcd-3379 has no data, and" in after.warnings[0]
     assert "etcd has its data in" in (plan_change(before, None, after.spec, {}).plan.refusal or "")
     assert plan_change(before, None, load(tmp_path, etcd=True).spec, {}).plan.refusal is None
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_refused"), [("1", "2", True), ("123", "1", True), ("123", "12", False), ("1", "123", False)]
+)
+def test__other_hosts_for_etcd__need_a_majority_of_the_present_ones(
+    tmp_path: Path, before: str, after: str, *, is_refused: bool
+) -> None:
+    old, new = (
+        load(tmp_path, etcd={"hosts": [f"a{n}" for n in each]}, count=3, host="a3").spec for each in (before, after)
+    )
+    assert ("would lose its majority" in (plan_change(old, None, new, {}).plan.refusal or "")) is is_refused
+
+
+def test__only_member_whose_data_is_gone__is_named_at_a_start(tmp_path: Path) -> None:
+    (tmp_path / "started").touch()
+    assert "is gone, so etcd starts empty" in load(tmp_path, etcd={"dataDirectory": "."}).warnings[0]

@@ -103,13 +103,22 @@ def test__host_that_has_a_place__asks_also_those_with_another_list() -> None:
 def test__host_without_a_majority__says_what_it_sees(
     b: HostReport | Silence, c: HostReport | Silence, why: str
 ) -> None:
-    assert explain_no_majority({"b:1": b, "c:1": c}, alone_file="/alone") == why
+    assert explain_no_majority({"b:1": b, "c:1": c}, named=HOSTS, alone_file="/alone") == why
+
+
+def test__host_that_needs_a_removed_one__names_the_way_to_continue_alone() -> None:
+    assert explain_no_majority({"b:1": Silence.LOST}, named=["a:1"], alone_file="/alone").endswith("touch /alone")
 
 
 def test__host_with_data__goes_on_unless_it_was_removed() -> None:
     for members, step in ((None, Step.GO_ON), ("123", Step.GO_ON), ("23", Step.MOVE_ASIDE)):
-        reports = {"b:1": says(SERVED, members=members), "c:1": Silence.LOST}
+        reports = {"b:1": says(replace(SERVED, member_id="2"), members=members), "c:1": Silence.LOST}
         assert next_step("a:1", SERVED, HOSTS, reports).step is step
+
+
+def test__host_with_a_copy_of_another_one_s_data__moves_it_aside() -> None:
+    reports = {"b:1": says(SERVED, members="123"), "c:1": Silence.LOST}
+    assert next_step("a:1", SERVED, HOSTS, reports).step is Step.MOVE_ASIDE
 
 
 def test__host_with_data_of_another_cluster__keeps_them_and_names_the_remedy() -> None:
@@ -200,7 +209,7 @@ def test__host_that_nobody_names__does_not_get_in() -> None:
 
 def test__new_member__names_all_with_itself() -> None:
     found = initial_cluster([member("a"), member("b", serves=False)], URLS["b"], "new")
-    assert found == f"a={URLS['a']},new={URLS['b']}"
+    assert found == f"a0={URLS['a']},new={URLS['b']}"
 
 
 def test__leader_of_etcd__moves_to_the_host_with_the_fewest_leaders() -> None:

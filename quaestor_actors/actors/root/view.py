@@ -34,7 +34,7 @@ from quaestor_actors.core.tree.child_actors import ActorState, Child
 from quaestor_actors.core.tree.cluster_agents import Agent, ClusterAgents
 
 WAKE_KEY = "silence"
-_AWAITING = frozenset({MemberState.STARTING, MemberState.SERVING})
+_AWAITING = frozenset({MemberState.STARTING, MemberState.SERVING, MemberState.BACKING_OFF, MemberState.FAILED})
 """An etcd that has lost its majority passes its health check."""
 
 

@@ -67,6 +67,10 @@ class ClusterHosts:
         if own.ticket:
             self._note_place(known, host, own.ticket)
         certain, named = await self._ask_server(known, host)
+
+        def is_copied(member: ListedMember) -> bool:
+            return member.member_id == own.member_id and self._kept.is_of_other_host(member)
+
         has_served = any(each.client_urls for each in known.members)
         founder = compute_member_id(self._kept.this.url, founding_token(own.founders))
         return HostReport(
@@ -76,7 +80,7 @@ class ClusterHosts:
                 cluster_id=known.cluster_id,
             ),
             hosts=frozenset(named),
-            members=None if certain is None else frozenset(each.member_id for each in certain),
+            members=None if certain is None else frozenset(m.member_id for m in certain if not is_copied(m)),
             invited=frozenset(filter(None, [files.invited.get(self._invitation_key(host))])),
             knows_asker=files.was_listed,
         )

@@ -12,6 +12,7 @@ from quaestor_actors.adapters.etcd.first_start import undo_unfinished_start
 from quaestor_actors.adapters.etcd.wal import has_had_leader, identity_in
 from quaestor_actors.adapters.machine.file_access import access_as
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
+from quaestor_actors.core.etcd.flags import STARTED_FILE
 from quaestor_actors.core.etcd.founding import DiskState, Standing
 
 TICKET_BYTES = 16
@@ -43,10 +44,11 @@ class EtcdFiles:
         self._founders = data / "founders.json"
         self._invited = data / "invited.json"
         self._damaged = data / "damaged"
+        self._crashes = data / "crashes"
         self._plain = data / "plain-port"
         self._listed = data / "listed"
         self._waits = directory / "waits"
-        self._started = directory / "started"
+        self._started = directory / STARTED_FILE
 
     def prepare(self) -> None:
         """Make the directory fit for a start. Call this only while no etcd runs in it."""
@@ -126,6 +128,12 @@ class EtcdFiles:
     def note_plain_port(self, *, is_ending: bool) -> None:
         """Note that etcd listens without TLS: from its next start on, or only until then."""
         self._write(self._plain, _ENDING if is_ending else "yes")
+
+    def count_crashes(self, *, has_crashed: bool) -> int:
+        """Note how etcd's last run has ended, and return how many runs in a row have crashed with this data."""
+        marks = self._read(self._crashes) + "." if has_crashed else ""
+        self._write(self._crashes, marks)
+        return len(marks)
 
     def use_ticket(self) -> None:
         """Remove the ticket, because there is data: it must not be of use if that is lost."""

@@ -33,6 +33,15 @@ class KeptEtcd:
         """The other hosts."""
         return tuple(each for each in self.hosts if each.address != self.this.address)
 
+    def locate(self, member: ListedMember) -> Host:
+        """Return the host of a member: one of the list, or else as the member names itself."""
+        listed = (each for each in self.hosts if member.is_at(each.url))
+        return next(listed, member.host if member.name else Host(member.peer_urls[0], member.peer_urls[0]))
+
+    def is_of_other_host(self, member: ListedMember) -> bool:
+        """Return whether a member is at the address of another host. If this host has its data, that is a copy."""
+        return member.is_at(*(each.url for each in self.others))
+
 
 class Admitted(NamedTuple):
     """The place of a new member."""

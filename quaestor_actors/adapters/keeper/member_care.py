@@ -81,6 +81,7 @@ class MemberCare:
         self._note("", {})
         if time.monotonic() >= self._members_at:
             self.kept.files.use_ticket()
+            self.kept.files.waits = ""
             if await self._correct_members(status):
                 self._members_at = time.monotonic() + MEMBERS_S
         if status.is_damaged or not self._is_compared:
@@ -104,15 +105,23 @@ class MemberCare:
         if (waits := kept.files.waits) or own.standing is Standing.EMPTY:
             self._note(waits, {})
             return
-        reports = await ask_hosts(self.others, kept.others)
-        self._note(explain_no_majority(reports, alone_file=str(kept.files.alone.absolute())), reports)
+        known = await ask_members(kept.this.url, kept.tls)
+        members = known.members if isinstance(known, KnownCluster) else ()
+        # etcd counts its majority by its own members, which may still include those of removed hosts.
+        voters = [kept.locate(each) for each in members if each.member_id != own.member_id]
+        reports = await ask_hosts(self.others, (*kept.others, *voters))
+        of_voters = {each.address: reports[each.address] for each in (voters if members else kept.others)}
+        alone_file = str(kept.files.alone.absolute())
         step = next_step(kept.this.address, own, kept.addresses, reports).step
         if step is Step.MOVE_ASIDE:
             self._restart("its data belongs to no member of the others")
         elif step is Step.GO_ON_ALONE:
             self._restart("an operator has declared the data of the other hosts lost")
-        elif kept.others and isinstance(known := await ask_members(kept.this.url, kept.tls), KnownCluster):
-            self._use_plain_port(known.find(kept.this.url), known.members)
+        elif not self._use_plain_port(next((each for each in members if each.is_at(kept.this.url)), None), members):
+            # Hosts that are not secured yet do not answer by TLS.
+            is_known = not kept.files.has_plain_port
+            trouble = explain_no_majority(of_voters, named=kept.addresses, alone_file=alone_file) if is_known else ""
+            self._note(trouble, reports)
 
     def _use_plain_port(self, own: ListedMember | None, members: Sequence[ListedMember]) -> bool:
         """Restart etcd without TLS for its peers if they know it so, and return whether it needs that."""
@@ -127,6 +136,10 @@ class MemberCare:
         kept, members = self.kept, await self._store.members()
         own = next((each for each in members if each.member_id == status.member_id), None)
         if own is None or self._use_plain_port(own, members):
+            return False
+        if kept.is_of_other_host(own):
+            kept.files.note_damage()
+            self._restart(f"its data is a copy of that of {own.peer_urls[0]}")
             return False
         if kept.files.has_plain_port:
             await self._secure(own, members)

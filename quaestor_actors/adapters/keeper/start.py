@@ -15,6 +15,7 @@ from quaestor_actors.adapters.keeper.peer_port import ask_version
 from quaestor_actors.core.etcd.faults import Version
 from quaestor_actors.core.etcd.founding import HostReport, Step, founding_token, is_odd, next_step
 from quaestor_actors.core.etcd.membership import CannotJoinError
+from quaestor_actors.errors import OperationError
 
 PAUSE_S: Final = 0.2
 STARTS: Final = "starts etcd"
@@ -28,7 +29,12 @@ DAMAGED: Final = re.compile(
     re.MULTILINE,
 )
 """etcd ends with these words if its files are damaged, or older than what it has confirmed, as from a disk's backup."""
-LAST_BYTES: Final = 50_000
+CRASHED: Final = re.compile(
+    r"^(?:panic|fatal error): (?!.*(?:out of memory|no space left|too many open))", re.MULTILINE
+)
+"""Go's words for any crash. Other damage shows only in this way, but so does a bug. So it counts if it repeats."""
+CRASHES: Final = 3
+LAST_BYTES: Final = 500_000
 _OUTPUT: Final = Path("/proc/self/fd/2")
 
 
@@ -47,20 +53,32 @@ async def prepare_start(kept: KeptEtcd, others: OtherHosts) -> Start:
     """Wait until etcd can start, and return how. The output of this process must be that of etcd's previous start.
 
     Raises:
+        OperationError: the data cannot be used, and no other host has it.
         OSError: the data directory cannot be written.
     """
     output = _read_last_output()
     differing = set(DIFFERENT.findall(output)) if INCONSISTENT in output else set()
+    crashes = kept.files.count_crashes(has_crashed=bool(CRASHED.search(output)))
+    is_damaged = bool(DAMAGED.search(output)) or crashes >= CRASHES
     # The data is moved aside only while the others serve without it.
-    is_void = kept.files.is_damaged or bool(DAMAGED.search(output)) or is_odd(len(differing), len(kept.hosts))
-    if kept.others and kept.files.has_database_alone:
+    is_void = is_damaged or kept.files.is_damaged or is_odd(len(differing), len(kept.hosts))
+    if kept.files.has_database_alone:
+        if not kept.others:
+            # etcd would serve reads, and skip every write.
+            raise OperationError(f"its log is gone, and only its database is left; {_advise_restore(kept)}")
         say(f"starts as a new member, because its log is gone; its previous data is in {kept.files.move_aside()}")
         is_void = False
     start = await _find_way_in(kept, others, is_void=is_void)
     kept.files.note_start()
+    if is_damaged and not kept.others:
+        kept.files.waits = f"etcd crashes at its start, probably because its data is damaged; {_advise_restore(kept)}"
     say(STARTS)
     # If the data of another member are the odd ones, a check would have this etcd end again.
     return start._replace(checks=bool(kept.others) and not differing)
+
+
+def _advise_restore(kept: KeptEtcd) -> str:
+    return f"move {kept.files.etcd.absolute() / 'member'} away, start etcd, and run `quaestor restore` with a backup"
 
 
 async def _find_way_in(kept: KeptEtcd, others: OtherHosts, *, is_void: bool) -> Start:

@@ -17,6 +17,8 @@ from quaestor_actors.core.location import join_address
 PREFIX: Final = "ETCD_"
 """The beginning of environment variables that set flags. etcd refuses a flag that an argument sets, too."""
 
+STARTED_FILE: Final = "started"
+"""The keeper writes it at each start, beside etcd's data."""
 AUTHORITY_FILE: Final = "cookie-tls/authority.pem"
 HOST_FILE: Final = "cookie-tls/host.pem"
 """The certificate of this host, with its key. Both are below the data directory, where `clusterConfig.etcd` is set."""

@@ -12,7 +12,7 @@ a new member.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, NamedTuple
@@ -189,7 +189,9 @@ def next_step(
         is_over = own.standing is Standing.FOUNDING and not silent and not _may_succeed(own.founders, hosts, answers)
         return NextStep(step=Step.MOVE_ASIDE if is_over else Step.GO_ON)
     same = [report.members for report in serving.values() if report.disk.cluster_id == own.cluster_id]
-    if same and not own.is_void and all(own.member_id in (members or ()) for members in same):
+    # A host that serves as the same member has the original of which this data is a copy.
+    is_copy = any(report.disk.member_id == own.member_id for report in serving.values())
+    if same and not own.is_void and not is_copy and all(own.member_id in (members or ()) for members in same):
         return NextStep(step=Step.GO_ON)
     if same or own.is_void or own.standing is Standing.FOUNDING or not own.member_id:
         return NextStep(step=Step.MOVE_ASIDE)
@@ -243,11 +245,12 @@ def has_data(report: HostReport | Silence) -> bool:
     return isinstance(report, HostReport) and report.disk.standing is not Standing.EMPTY
 
 
-def explain_no_majority(reports: Mapping[str, HostReport | Silence], *, alone_file: str) -> str:
+def explain_no_majority(reports: Mapping[str, HostReport | Silence], *, named: Collection[str], alone_file: str) -> str:
     """Return why an etcd with data does not serve; empty: the reports of the other hosts do not tell.
 
     Args:
-        reports: those of all other hosts by address.
+        reports: those of the hosts of all other members, by address.
+        named: the hosts that this one names.
         alone_file: the file with which an operator has this host go on alone.
     """
     hosts = 1 + len(reports)
@@ -258,13 +261,11 @@ def explain_no_majority(reports: Mapping[str, HostReport | Silence], *, alone_fi
         return ""
     if foreign:
         return _explain_foreign(foreign)
-    if hosts - len(empty) < majority_of(hosts):
-        return (
-            f"no majority: {names(empty)} {_have(empty)} no data; if that is for good, continue with the data of this "
-            f"host alone: touch {alone_file}"
-        )
-    without = f"; {names(empty)} {_have(empty)} no data" if empty else ""
-    return lack_of_majority(hosts, lost, unusable=len(empty)) + without
+    facts = [lack_of_majority(hosts, lost, unusable=len(empty))] if lost else []
+    facts += [f"{names(empty)} {_have(empty)} no data"] if empty else []
+    if hosts - len(empty) - sum(each not in named for each in lost) < majority_of(hosts):
+        facts.append(f"if that is for good, continue with the data of this host alone: touch {alone_file}")
+    return ("" if lost else "no majority: ") + "; ".join(facts)
 
 
 def _explain_foreign(addresses: Sequence[str]) -> str:

@@ -119,10 +119,10 @@ def is_next_to_secure(own: ListedMember, members: Iterable[ListedMember], servin
 
 
 def initial_cluster(members: Iterable[ListedMember], newcomer: str, name: str) -> str:
-    """Return the cluster as a new member has to name it."""
-    names = {member.member_id: member.name or member.member_id for member in members}
-    urls = [(names[member.member_id], url) for member in members for url in member.peer_urls]
-    return ",".join(f"{name if url == newcomer else known}={url}" for known, url in urls)
+    """Return the cluster as a new member has to name it. The names of others do not count, but must be unique."""
+    return ",".join(
+        f"{name if url == newcomer else each.member_id}={url}" for each in members for url in each.peer_urls
+    )
 
 
 def better_leader(members: Iterable[ListedMember], own_url: str, leaders: Iterable[tuple[str, bool]]) -> str:

@@ -9,6 +9,7 @@ from typing import Final
 from quaestor_actors.core.agent.launch import STARTED_WITH, fingerprints
 from quaestor_actors.core.crossing import Crossing
 from quaestor_actors.core.etcd.agent import find_etcd_agent, find_kept_etcd, has_other_members, read_flags
+from quaestor_actors.core.etcd.majority import majority_of, names
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.operator.differences import Change, described, differences, ranges
 from quaestor_actors.core.restart import Strategy
@@ -158,14 +159,13 @@ def _refusal(old: ClusterSpec, new: ClusterSpec) -> str | None:
         return "; ".join(new.lacks)
     before, after = _without_capabilities(old), _without_capabilities(new)
     if fixed := [name for field, name in _FIXED.items() if getattr(before, field) != getattr(after, field)]:
-        names = " and ".join(fixed)
-        return f"{names} cannot change while the cluster runs, as {_WHY_FIXED}"
+        return f"{' and '.join(fixed)} cannot change while the cluster runs, as {_WHY_FIXED}"
     if old.hosts and _floats(old) and _floats(new) and _is_another_store(old, new):
         return (
             "etcd cannot change while members float, as hosts with different etcds would run the same members; "
             "stop the cluster on all hosts, or keep an endpoint of the old etcd"
         )
-    return _refuse_other_data(old, new)
+    return _refuse_other_data(old, new) or _refuse_other_etcd_hosts(old, new)
 
 
 def _refuse_other_data(old: ClusterSpec, new: ClusterSpec) -> str | None:
@@ -180,6 +180,18 @@ def _refuse_other_data(old: ClusterSpec, new: ClusterSpec) -> str | None:
     return (
         f"etcd has its data in {first}, and would continue with {second}; keep the directory in dataDirectory, or run "
         "`quaestor down --members`, move the directory, and start the cluster again"
+    )
+
+
+def _refuse_other_etcd_hosts(old: ClusterSpec, new: ClusterSpec) -> str | None:
+    """Refuse to stop so many members of the cluster's etcd that the rest cannot pass the data on."""
+    before, after = (() if (agent := find_etcd_agent(spec)) is None else agent.hosts for spec in (old, new))
+    staying = [host for host in before if host in after]
+    if not before or not after or len(staying) >= majority_of(len(before)):
+        return None
+    return (
+        f"etcd on {names(before)} would lose its majority, and {names(after)} could not continue with its data; "
+        "first add hosts to its list, then remove one at a time (docs/etcd.md#etcd-on-several-hosts)"
     )
 
 
