@@ -7,12 +7,14 @@ import logging
 import os
 from collections import Counter
 from collections.abc import Callable, Coroutine
+from dataclasses import replace
 from functools import partial
 from typing import Any, NamedTuple
 
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.adapters.etcd.store_thread import Spawner
 from quaestor_actors.cluster.door import Message
+from quaestor_actors.core.etcd.space import is_full_refusal
 from quaestor_actors.core.follower import FIRST_RETRY_S, LAST_RETRY_S
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.session_state import Local, Session
@@ -22,6 +24,7 @@ from quaestor_actors.core.store import (
     Condition,
     Delete,
     HasRevision,
+    KeyValue,
     LeaseNotFoundError,
     Operation,
     Put,
@@ -46,6 +49,17 @@ class _Following(NamedTuple):
     lease: int
     """That of the daemon when the request came. While it is the same, etcd has not been replaced."""
     reader: Reader
+
+
+class _Result(NamedTuple):
+    """What has come of one try to write."""
+
+    revision: int = 0
+    """0: a condition does not hold, or there is an error."""
+    error: StoreError | None = None
+    is_open: bool = False
+    """Whether it may have taken effect despite the error, or still may."""
+    slot: Slot | None = None
 
 
 class States:
@@ -180,31 +194,63 @@ class States:
 
     async def _outcome(self, asked: tuple[int, Any], local: Local, fields: Message, end: float) -> Message | None:
         """Return the outcome of a write; None: nothing was written, and the next try may succeed."""
-        session = self._session()
-        if (trouble := self._trouble()) or self._now() > end:
+        session, trouble = self._session(), self._trouble()
+        only_deletes = all(value is None for value in fields["values"].values())
+        if (trouble and not (only_deletes and is_full_refusal(trouble))) or self._now() > end:
             return _failure("etcd", f"{trouble or session.trouble or 'etcd does not answer'}; nothing was written")
         if session.lease is None or session.is_heir:
             return None
         lease = session.lease.number
-        try:
-            slot = await self._slot(lease)
-        except StoreError as error:
-            return _reason(error, is_open=False)
         operations, conditions = _change(local, fields, lease, session.offset)
         # Without this, late requests of the daemon before could take effect (`core.peers.session`).
         conditions.append(HasRevision(key=keys.daemon_key(lease), mod_revision=session.daemon_revision))
+        result = await self._write_with_slot(asked, operations, conditions, lease, end)
+        if only_deletes and isinstance(result.error, StoreFullError) and not (result.is_open or self._slots.open):
+            result = await self._delete_without_slot(operations, conditions)
+        if result.error is not None:
+            return _reason(result.error, is_open=result.is_open)
+        if result.revision:
+            self.changed[local.group] += 1
+            return {"revision": result.revision + self._offset()}
+        if result.slot is not None and result.slot.is_lost(await self._find(result.slot.key)):
+            self._slots = self._slots.without_free()
+            return None
+        return await self._refusal(local, fields, lease, end)
+
+    async def _write_with_slot(
+        self, asked: tuple[int, Any], operations: list[Operation], conditions: list[Condition], lease: int, end: float
+    ) -> _Result:
+        """Write exactly once, with as many requests as that takes."""
+        try:
+            slot = await self._slot(lease)
+        except StoreError as error:
+            return _Result(error=error)
         writing = Writing(operations=tuple(operations), conditions=tuple(conditions), slot=slot, lease=lease)
         self._writing[asked] = asyncio.current_task(), slot
         found, failure = await self._settled(writing, end)
         self._writing[asked] = asyncio.current_task(), None
         is_open = isinstance(found, Writing) and found.is_open
         self._slots = self._slots.given_up(found.slot) if is_open else self._slots.released(found.slot)
-        if failure is not None:
-            return _reason(failure, is_open=is_open)
-        if isinstance(found, Settled) and found.revision:
-            self.changed[local.group] += 1
-            return {"revision": found.revision + self._offset()}
-        return await self._refusal(local, fields, lease, end)
+        revision = found.revision if isinstance(found, Settled) else 0
+        return _Result(revision=revision, error=failure, is_open=is_open, slot=found.slot)
+
+    async def _delete_without_slot(self, operations: list[Operation], conditions: list[Condition]) -> _Result:
+        """Delete in a full etcd, which refuses the put of a slot.
+
+        The request is sent once. It names the current revisions of its keys, so a late one deletes no newer value.
+        """
+        named, present = {each.key for each in conditions}, list[Condition]()
+        for key in (each.key for each in operations if each.key not in named):
+            found = await self._find(key)
+            present.append(HasRevision(key=key, mod_revision=0 if found is None else found.mod_revision))
+        try:
+            outcome = await self._etcd.transact(operations, conditions=[*conditions, *present])
+        except StoreError as error:
+            return _Result(error=error, is_open=isinstance(error, StoreUnavailableError))
+        return _Result(revision=outcome.revision if outcome.succeeded else 0)
+
+    async def _find(self, key: str) -> KeyValue | None:
+        return next(iter((await self._etcd.get(key)).entries), None)
 
     async def _slot(self, lease: int) -> Slot:
         """Return a slot for a write, after the end of all writes whose outcome is unknown."""
@@ -215,7 +261,10 @@ class States:
             await self._etcd.transact(operations)
             self._slots = self._slots.closed(slots)
         self._slots, slot = self._slots.taken()
-        return slot
+        if slot.revision:
+            return slot
+        created = await self._etcd.transact([Put(key=slot.key, value="", lease=lease)])
+        return replace(slot, revision=created.revision)
 
     async def _refusal(self, local: Local, fields: Message, lease: int, end: float) -> Message | None:
         """Return the condition of the member that does not hold; None: it is one of the daemon."""
@@ -265,7 +314,8 @@ class States:
                 return writing, error
             else:
                 if found is None:
-                    return writing.unanswered(), reason or LeaseNotFoundError("this host has lost its lease")
+                    lost = LeaseNotFoundError("this host has lost its lease, or etcd has lost data")
+                    return writing.unanswered(), reason or lost
                 if isinstance(found, Settled):
                     return found, None if found.revision else reason
                 writing = found
@@ -273,7 +323,7 @@ class States:
     async def _sent(self, writing: Writing) -> Writing | Settled | None:
         """Send the next request of a write; None: its outcome stays unknown."""
         if writing.step is Step.LOOK:
-            return writing.seen(next(iter((await self._etcd.get(writing.slot.key)).entries), None))
+            return writing.seen(await self._find(writing.slot.key))
         operations, conditions = writing.transaction()
         return writing.answered(await self._etcd.transact(operations, conditions=conditions))
 

@@ -11,6 +11,7 @@ from support.peers_listings import TROUBLED, group, host, peer, shown, store
 from quaestor_actors.cli.drawing.peers import GroupView, group_lines, groups_of, peers_listing
 from quaestor_actors.cli.drawing.peers_etcd import store_lines, store_of, stores_of
 from quaestor_actors.cli.findings.peers import of_groups, of_machines, of_own_etcd, of_version
+from quaestor_actors.core.etcd.space import FULL_REFUSAL
 
 
 def groups(*stores: dict[str, Any]) -> tuple[GroupView, ...]:
@@ -32,6 +33,12 @@ def test__sound_groups__have_no_findings() -> None:
 def test__group_on_standby__has_no_member_that_may_lead() -> None:
     (finding,) = of_groups(groups(store(group("shop", peer("a", "standby"), peer("b", "standby")))))
     assert "shop has no member that may lead" in finding.what
+
+
+def test__full_etcd__is_not_called_silent() -> None:
+    full = store_of(store(trouble=f"a:1 {FULL_REFUSAL}"))
+    assert "is full, and no member can join" in store_lines([full], NOW)[0]
+    assert next(of_own_etcd(full)).what.startswith("etcd is full, so no member can join")
 
 
 def test__group_in_two_etcds__has_two_leaders() -> None:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from support.many_peers import ManyPeers
 
+from quaestor_actors.core.etcd.space import FULL_REFUSAL
 from quaestor_actors.core.peers import session
 from quaestor_actors.core.peers.peer import Peer
-from quaestor_actors.core.peers.session_state import Effect, Joining, Refused, Request, Session, SessionRules
+from quaestor_actors.core.peers.session_state import Effect, Event, Joining, Refused, Request, Session, SessionRules
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.core.store import Listing
+from quaestor_actors.core.store import Delete, Listing, Put
 from quaestor_actors.core.store_requests import (
     ChangeFailed,
     ChangeStore,
@@ -89,6 +92,43 @@ def test__members__stay_while_etcd_fails_and_the_daemon_tries_less_and_less_ofte
     assert now > 60.0
     assert requests < (20 if refused else 150)
     assert len(state.locals) == 0 or state.trouble
+
+
+class FullPeers(ManyPeers):
+    """A daemon whose etcd can become full."""
+
+    refused: tuple[type, ...] = ()
+    """The operations that etcd refuses."""
+
+    def _answers(self, request: Request) -> list[Event]:
+        if isinstance(request, ChangeStore) and any(isinstance(each, self.refused) for each in request.operations):
+            return [ChangeFailed(number=request.number, reason=f"a:1 {FULL_REFUSAL}: delete data")]
+        return super()._answers(request)
+
+
+def test__leader_ends_while_etcd_is_full__the_next_member_leads() -> None:
+    daemon = FullPeers()
+    daemon.join(1, "shop")
+    daemon.join(2, "shop")
+    daemon.refused = (Put,)
+    daemon.end(1)
+    daemon.now += 0.1
+    daemon.on(ClockAdvanced())
+    assert list(daemon.state.groups["shop"].members) == ["m2"]
+    assert daemon.state.locals[2].token
+
+
+def test__full_etcd_keeps_an_ended_member__its_successor_waits_and_joins_later() -> None:
+    daemon = FullPeers()
+    daemon.join(1, "shop")
+    daemon.refused = (Put, Delete)
+    daemon.end(1)
+    daemon.on(replace(joining(2), peer=replace(joining(2).peer, identifier="m1")))
+    for step in range(24):
+        daemon.now += 0.5
+        daemon.refused = daemon.refused if step < 20 else ()
+        daemon.on(ClockAdvanced())
+    assert (daemon.told["Refused"], daemon.told["Joined"]) == (0, 2)
 
 
 def failure_of(request: Request, *, refused: bool) -> ChangeFailed | FollowingFailed | LeaseFailed:

@@ -10,6 +10,7 @@ from random import Random
 from typing import Any, TypeVar
 from unittest.mock import Mock, patch
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support import jumping_loop
@@ -80,6 +81,10 @@ class World:
     running: set[asyncio.Task[None]] = field(default_factory=set)
     """The tasks of the present daemon."""
     token: int = 0
+    is_full: bool = False
+    late_requests: list[Callable[[], Awaitable[Outcome]]] = field(default_factory=list)
+    holds_next: bool = False
+    """Whether the next transaction that etcd would take joins `late_requests`, unanswered. Then etcd is full."""
     daemon: states.States = field(init=False)
 
     # The store as the daemon reaches it
@@ -91,6 +96,12 @@ class World:
 
     async def transact(self, operations: tuple[Operation, ...], *, conditions: tuple[Condition, ...] = ()) -> Outcome:
         async def take_effect() -> Outcome:
+            if self.is_full and any(isinstance(each, Put) for each in operations):
+                raise StoreFullError("etcd is full")
+            if self.holds_next:
+                self.holds_next, self.is_full = False, True
+                self.late_requests.append(take_effect)
+                raise StoreUnavailableError("no answer")
             outcome = await self.store.transact(operations, conditions=conditions)
             for each in operations:
                 if outcome.succeeded and isinstance(each, Put) and each.key.startswith(PREFIX):
@@ -189,6 +200,14 @@ class World:
         finally:
             write.ended_at = loop.time()
 
+    async def set(self, value: str | None, **revisions: int) -> dict[str, Any]:
+        """Write the first key, or delete it, and return the outcome."""
+        fields = {"id": 0, "state": "stock", "values": {KEYS[0]: value}, "revisions": revisions}
+        return await self.daemon.write(CONNECTION, LOCAL, fields | {"token": None, "unsafe": True})
+
+    async def list_values(self) -> list[str]:
+        return [each.value for each in (await self.store.range(PREFIX)).entries]
+
     async def write_often(self) -> None:
         """Write as a member does that waits for each outcome."""
         for _ in range(6):
@@ -239,3 +258,52 @@ def test__any_faults__each_write_takes_effect_as_its_answer_says(seed: int, faul
     world = World(Random(seed), faults)
     jumping_loop.run(world.run(events))
     world.check()
+
+
+async def begin_with_value() -> tuple[World, int]:
+    """Return a world without faults in which the first key is 1, and the revision of that. All are alike."""
+    world = World(Random(0), 0.0)
+    await world.begin()
+    world.start_daemon()
+    with patch("os.urandom", bytes):
+        return world, (await world.set("1"))["revision"]
+
+
+@pytest.mark.parametrize("is_conditional", [False, True])
+def test__etcd_returns_with_an_older_copy__writes_succeed(*, is_conditional: bool) -> None:
+    async def run() -> None:
+        world, revision = await begin_with_value()
+        await world.set("2")
+        world.store = (await begin_with_value())[0].store
+        assert "revision" in await world.set("3", **({KEYS[0]: revision} if is_conditional else {}))
+        assert await world.list_values() == ["3"]
+
+    jumping_loop.run(run())
+
+
+def test__unanswered_write_finds_an_older_slot__is_not_confirmed() -> None:
+    async def run() -> None:
+        world, _ = await begin_with_value()
+        await world.set("2")
+        world.store, world.holds_next = (await begin_with_value())[0].store, True
+        assert "may have been written" in (await world.set("3"))["reason"]
+
+    jumping_loop.run(run())
+
+
+def test__full_etcd__deletes_and_no_late_request_undoes_a_later_write() -> None:
+    async def run() -> None:
+        world, revision = await begin_with_value()
+        world.holds_next = True
+        assert "may have been written" in (await world.set("2"))["reason"]
+        assert (await world.set("3"))["reason"] == "etcd is full; nothing was written"
+        assert (await world.set(None, apple=revision - 1))["kind"] == "changed"
+        world.holds_next = True
+        assert "may have been written" in (await world.set(None))["reason"]
+        assert "revision" in await world.set(None)
+        assert await world.list_values() == []
+        world.is_full = False
+        await world.set("4")
+        assert [(await arrive()).succeeded for arrive in world.late_requests] == [False, False]
+
+    jumping_loop.run(run())

@@ -16,7 +16,7 @@ from quaestor_actors.adapters.connections.server_connection import brief
 from quaestor_actors.adapters.etcd.stubs import etcdrpc
 from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
 from quaestor_actors.core.etcd.password_file import MAX_BYTES, password_in
-from quaestor_actors.core.etcd.space import ALARM_REMEDY, BUILT_IN_REMEDY, KEPT_REMEDY
+from quaestor_actors.core.etcd.space import ALARM_REMEDY, BUILT_IN_REMEDY, DELETE_REMEDY, FULL_REFUSAL, KEPT_REMEDY
 from quaestor_actors.core.location import UNIX_SCHEME
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import (
@@ -368,7 +368,7 @@ def store_error(error: grpc.aio.AioRpcError, *, address: str, timeout_s: float) 
         case grpc.StatusCode.RESOURCE_EXHAUSTED if details == _NO_SPACE:
             other = f"; unless quaestor keeps this etcd, also compact and defragment it, then {ALARM_REMEDY}"
             remedy = BUILT_IN_REMEDY if address.startswith(UNIX_SCHEME) else KEPT_REMEDY + other
-            return StoreFullError(f"{address} refuses all changes, because its database is full: {remedy}")
+            return StoreFullError(f"{address} {FULL_REFUSAL}: {remedy}; {DELETE_REMEDY}")
         case grpc.StatusCode.DATA_LOSS:
             remedy = "replace the one whose hash is alone (`etcdctl endpoint hashkv`), then run `etcdctl alarm disarm`"
             if address.startswith(UNIX_SCHEME):

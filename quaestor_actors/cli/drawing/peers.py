@@ -10,6 +10,7 @@ from typing import Any
 from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION, Colour, Column, ShownList, Tier, since_column
 from quaestor_actors.cli.drawing.peers_etcd import StoreView, store_document, store_lines, store_of
 from quaestor_actors.cli.drawing.text import NOTHING, age, moment
+from quaestor_actors.core.etcd.space import is_full_refusal
 from quaestor_actors.core.location import join_address
 
 LEADS = "leads"
@@ -196,7 +197,7 @@ def has_elections(group: GroupView) -> bool:
 def why_no_leader(group: GroupView) -> str:
     """Return why no member leads a group with elections."""
     if group.store.trouble:
-        return "etcd does not answer"
+        return "etcd is full" if is_full_refusal(group.store.trouble) else "etcd does not answer"
     if all(peer.role != FOLLOWS for peer in group.peers):
         return "all its members are on standby"
     return "an election is under way"

@@ -8,7 +8,7 @@ from typing import Any
 
 from quaestor_actors.cli.drawing.text import age, moment
 from quaestor_actors.core.etcd.majority import majority_of, names
-from quaestor_actors.core.etcd.space import Space, describe_built_in_shortage, parse_space
+from quaestor_actors.core.etcd.space import Space, describe_built_in_shortage, is_full_refusal, parse_space
 from quaestor_actors.core.peers.host_watch import HostState
 
 
@@ -94,6 +94,8 @@ def store_lines(stores: Iterable[StoreView], now: float) -> tuple[str, ...]:
 def trouble_text(store: StoreView) -> str:
     """Return what is wrong with an etcd, and what that means for its groups."""
     left = store.lease_left_s
+    if is_full_refusal(store.trouble):
+        return f"is full, and no member can join: {store.trouble}"
     leaders = f"leaders here lead for {left:.1f}s more" if left else "no member here leads"
     return f"does not answer, and {leaders}: {store.trouble}"
 

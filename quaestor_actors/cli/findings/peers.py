@@ -14,7 +14,7 @@ from quaestor_actors.cli.findings.etcd import of_endpoints
 from quaestor_actors.cli.findings.etcd_risks import describe_space, find_risks
 from quaestor_actors.cli.server_options import parsed_address
 from quaestor_actors.core.etcd.majority import majority_of, names
-from quaestor_actors.core.etcd.space import describe_built_in_shortage
+from quaestor_actors.core.etcd.space import describe_built_in_shortage, is_full_refusal
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.operator.diagnosis import Finding, Severity
 from quaestor_actors.core.spec import StoreSpec
@@ -163,10 +163,13 @@ def of_own_etcd(store: StoreView) -> Iterator[Finding]:
 
 
 def _of_trouble(store: StoreView, remedy: str) -> Finding:
+    what = "etcd does not answer, so groups get no new leader"
+    if is_full_refusal(store.trouble):
+        what, remedy = "etcd is full, so no member can join", "make room; services continue by themselves"
     return Finding(
         check="etcd",
         severity=Severity.ERROR,
-        what=f"etcd does not answer, so groups get no new leader: {store.trouble}",
+        what=f"{what}: {store.trouble}",
         where=store.name,
         remedy=remedy,
     )

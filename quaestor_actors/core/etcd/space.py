@@ -16,11 +16,15 @@ DEFAULT_QUOTA_BYTES: Final = 2 << 30
 WARNING_SHARE: Final = 0.8
 """Of the quota."""
 
+FULL_REFUSAL: Final = "refuses all changes, because its database is full"
 KEPT_REMEDY: Final = "delete data, or raise its --quota-backend-bytes"
 """quaestor compacts and defragments an etcd that it keeps, and clears its alarm."""
 BUILT_IN_REMEDY: Final = "delete data of its shared states"
 """The etcd of the peers daemon takes no arguments."""
 OTHER_REMEDY: Final = "compact and defragment it, or raise its --quota-backend-bytes"
+DELETE_REMEDY: Final = "if it refuses to delete, use `etcdctl del` (docs/etcd.md#a-full-etcd)"
+"""While the file is above the quota, etcd 3.5.1 refuses even transactions without puts. A plain deletion has no
+conditions, so quaestor sends none: a late one would delete a newer value."""
 ALARM_REMEDY: Final = "run `etcdctl alarm disarm`"
 
 SPACE_METRICS: Final = {
@@ -70,6 +74,11 @@ def read_quota(flags: Mapping[str, str]) -> int:
         quota = 0
     # A negative number switches the quota off.
     return max(0, quota or DEFAULT_QUOTA_BYTES)
+
+
+def is_full_refusal(trouble: str) -> bool:
+    """Return whether the reason for a failure is a full database. That etcd answers, and renews leases."""
+    return FULL_REFUSAL in trouble
 
 
 def parse_space(document: Mapping[str, Any] | None) -> Space | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quaestor_actors.core.etcd.space import is_full_refusal
 from quaestor_actors.core.follower import Lease
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.peers import keys
@@ -110,7 +111,7 @@ def _stand_back(state: Session, local: Local, now: float) -> Change | None:
     if own is None or now < local.until or not (local.has_stopped or not local.peer.may_lead):
         return None
     why = _why(state, local, local.stop_why or ("its work has ended" if local.peer.may_lead else "it is on standby"))
-    return [Delete(key=own.key), why], [HasRevision(key=own.key, mod_revision=own.mod_revision)]
+    return [Delete(key=own.key), *why], [HasRevision(key=own.key, mod_revision=own.mod_revision)]
 
 
 def _withdraw(state: Session, local: Local, now: float, rules: SessionRules, *, why: str) -> Change | None:
@@ -128,7 +129,7 @@ def _withdraw(state: Session, local: Local, now: float, rules: SessionRules, *, 
         key = keys.member_key(*local.name)
         operations += (Delete(key=key), *_removed(state, local, member.peer.services, now, rules))
         conditions.append(HasRevision(key=key, mod_revision=member.revision))
-    return ([*operations, _why(state, local, why)], conditions) if operations else None
+    return ([*operations, *_why(state, local, why)], conditions) if operations else None
 
 
 def _removed(
@@ -150,6 +151,9 @@ def _is_occupied(state: Session, local: Local, now: float, rules: SessionRules) 
     return any(each.over or (each.changing is not None and each.is_silent(now, rules)) for each in others)
 
 
-def _why(state: Session, local: Local, why: str) -> Put:
+def _why(state: Session, local: Local, why: str) -> list[Put]:
+    """Return the put of the reason for a deletion; none for a full etcd, which would refuse the deletion with it."""
+    if is_full_refusal(state.trouble):
+        return []
     lease = NO_LEASE if state.lease is None else state.lease.number
-    return Put(key=keys.why_key(local.group), value=reason_value(local.peer.identifier, why), lease=lease)
+    return [Put(key=keys.why_key(local.group), value=reason_value(local.peer.identifier, why), lease=lease)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from math import inf
 
+from quaestor_actors.core.etcd.space import is_full_refusal
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import Group
 from quaestor_actors.core.peers.own_keys import ahead_of, candidate_named, candidate_of, member_of, next_change
@@ -119,8 +120,8 @@ def _refused_at(
     """Return when a member is refused if the other one with its identifier has not ended."""
     # A rival that is the same process is its own former connection, or its own key under a former lease.
     is_other = rival is not None and (is_here or not rival.is_same_process(local.peer))
-    # Without the store, the end of the other one would not be seen.
-    if not is_other or local.over or not state.is_entitled(now, rules):
+    # Without the store, the end of the other one would not be seen. A full one may keep the keys of an ended one.
+    if not is_other or local.over or not state.is_entitled(now, rules) or is_full_refusal(state.trouble):
         return inf
     if local.refused_at < inf:
         return local.refused_at

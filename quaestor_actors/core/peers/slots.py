@@ -8,8 +8,8 @@ If the write is refused at last, an earlier request may still be on its way, and
 arrives. So the daemon then *closes* the write: it changes the slot alone. If that fails, an earlier request has taken
 effect, and the slot tells whether that was the write.
 
-A write whose outcome stays unknown must not undo a later one of the same member. So it is closed before the daemon
-begins another write.
+A write whose outcome stays unknown must not undo a later one of the same member. So the daemon deletes its slot before
+it begins another write. That needs no put, which a full etcd refuses. For this, a slot exists before its first write.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from quaestor_actors.core.store import MAX_OPERATIONS, Condition, HasRevision, KeyValue, Operation, Outcome, Put
+from quaestor_actors.core.store import MAX_OPERATIONS, Condition, Delete, HasRevision, KeyValue, Operation, Outcome, Put
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,7 +27,11 @@ class Slot:
 
     key: str
     revision: int = 0
-    """That of its last change; 0: it does not exist."""
+    """That of its last change; 0: it has yet to be created."""
+
+    def is_lost(self, found: KeyValue | None) -> bool:
+        """Return whether etcd lacks its last change: the lease has ended, or etcd has an older copy of its data."""
+        return found is None or found.mod_revision < self.revision
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,10 +60,14 @@ class Slots:
         """Return the slots after a write whose outcome is unknown. The slot may be one of the lease before."""
         return replace(self, open=(*self.open, slot)) if slot.key.startswith(self.prefix) else self
 
+    def without_free(self) -> Slots:
+        """Return the slots after one of them was lost, as the other free ones may be."""
+        return replace(self, free=())
+
     def closing(self) -> tuple[tuple[Slot, ...], tuple[Operation, ...]]:
         """Return the next slots to close, and the operations that do it."""
         slots = self.open[:MAX_OPERATIONS]
-        return slots, tuple(Put(key=each.key, value=Step.CLOSE, lease=self.lease) for each in slots)
+        return slots, tuple(Delete(key=each.key) for each in slots)
 
     def closed(self, slots: Collection[Slot]) -> Slots:
         """Return the slots after the end of writes whose outcome is unknown."""
@@ -121,8 +129,8 @@ class Writing:
         return replace(self, step=Step.LOOK)
 
     def seen(self, found: KeyValue | None) -> Writing | Settled | None:
-        """Return the write after a look at the slot; None: the outcome stays unknown, as the lease may have ended."""
-        if found is None:
+        """Return the write after a look at the slot; None: the outcome stays unknown, as the slot is lost."""
+        if found is None or self.slot.is_lost(found):
             return None
         if found.mod_revision == self.slot.revision:
             return replace(self, step=Step.CLOSE) if self.is_open else Settled(slot=self.slot, revision=0)
