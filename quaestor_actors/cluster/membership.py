@@ -82,6 +82,8 @@ class Membership:
         """Until when the knowledge about the group is certain."""
         self._awaits_term = False
         """Whether the daemon is about to say if this process leads. Until then, the view stays as it was."""
+        self._delayed: list[tuple[str, Any]] = []
+        """The messages about a term that begins when the copies of states are read again. They may lack a restore."""
         self._has_news = False
         """Whether the daemon has told anything that is not in the view yet."""
         self._reasons: dict[str, str] = {}
@@ -438,6 +440,7 @@ class Membership:
         with self._changed:
             door, self._door = self._door, None
             was_connected, self._is_connected = self._is_connected, False
+            self._delayed.clear()
             self.outbox.disconnected()
             self._wake_all()
         if door is not None:
@@ -465,8 +468,10 @@ class Membership:
             has_news = not goes_on
             for message in door.messages():
                 for name, fields in message.items():
-                    self._handle(name, fields)
+                    self._handle_or_delay(name, fields)
                     has_news = has_news or name not in ANSWERS
+            while self._delayed and not self._is_over and not self.outbox.has_outdated:
+                self._handle(*self._delayed.pop(0))
             if self._is_connected:
                 self._heard_at, self._broken = boot_clock(), ""
             if self._has_joined and not self._awaits_term and not self._is_over:
@@ -533,6 +538,13 @@ class Membership:
                 self._wake_all()
             self._due_at = at
             return at
+
+    def _handle_or_delay(self, name: str, fields: Any) -> None:
+        begins_term = name == "leads" and fields["token"] not in {None, self._terms.token}
+        if (begins_term and self.outbox.has_outdated) or (self._delayed and name in {"leads", "stop"}):
+            self._delayed.append((name, fields))
+        else:
+            self._handle(name, fields)
 
     def _handle(self, name: str, fields: Any) -> None:
         match name:

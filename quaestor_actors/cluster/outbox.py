@@ -40,6 +40,11 @@ class Outbox:
         """Whether the daemon takes messages more slowly than the program posts them, so that it must post no more."""
         return self._posted_bytes - self._sent_bytes > MOST_UNSENT_BYTES
 
+    @property
+    def has_outdated(self) -> bool:
+        """Whether the daemon has yet to replace an answer from a previous connection."""
+        return any(each.is_outdated and not self.lack_of(each.ability) for each in self.pending)
+
     def lack_of(self, ability: str) -> str:
         """Return why the daemon cannot do something that is newer than it; empty: it can."""
         return self._lacks.get(ability, "")

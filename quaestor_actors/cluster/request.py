@@ -67,6 +67,11 @@ class Request:
         """Whether it has the same effect if the daemon gets it twice."""
         return self.name not in _ONCE
 
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the program has an answer from a previous connection, which this one has yet to replace."""
+        return False
+
     def fail(self, kind: str, reason: str) -> None:
         """Take it that there will be no answer, unless there is one."""
         self.finish({"failed": {"kind": kind, "reason": reason}})

@@ -66,12 +66,19 @@ class Copy(Feed):
         """The revision of the state or change whose parts arrive."""
         self._is_shared = False
         """Whether a program may be reading `_entries` as a whole, so that a change needs a new one."""
+        self._awaits_whole = False
 
     def message(self) -> Message:
         """Ask for the whole state, of which a connection that broke may have brought a part."""
         self._arriving = []
+        self._awaits_whole = True
         self.trouble = "the state is being read"
         return super().message()
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether this is the state as a previous connection has brought it."""
+        return bool(self.revision) and self.answer is None and (self.is_queued or self._awaits_whole)
 
     @property
     def why_over(self) -> str:
@@ -110,6 +117,7 @@ class Copy(Feed):
             return
         if fields["is_whole"]:
             self._entries, self._is_shared, self.trouble = {}, False, ""
+            self._awaits_whole = False
         elif self._is_shared:
             self._entries, self._is_shared = dict(self._entries), False
         for key, text, revision in self._arriving:

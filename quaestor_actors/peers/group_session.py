@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -64,6 +64,8 @@ NEWS_S = 0.02
 NEWS_FOR_EACH_S = 0.0005
 """News of members wait so long for more of them, and longer in a large group, because each member gets them. So
 hundreds can join at once. A new leader is sent at once."""
+COPIES_S = 0.02
+"""The pause between looks at whether a new leader has its copies."""
 
 ABILITIES = ("messages", "states")
 """The SDK asks for them, because a daemon may run on after an upgrade."""
@@ -122,6 +124,8 @@ class GroupSession:
         self._informed: set[int] = set()
         """The connections that know the present state of their group, and get the changes."""
         self._news: dict[str, dict[str, Any]] = {}
+        self._delayed: dict[int, list[Message]] = {}
+        """By connection: the messages about a term that begins when the member's copies have a restore."""
         self.terms: dict[str, LedGroup] = {}
         self._is_closed = False
         self._timer: asyncio.TimerHandle | None = None
@@ -172,8 +176,7 @@ class GroupSession:
             self._lease = lease
             self._save_lease(lease)
         self._look_at_trouble()
-        if self.state.offset != before.offset and self._states is not None:
-            self._states.follow_anew()
+        self._follow_restore(before, effects)
         for effect in effects:
             self._perform(effect)
         if isinstance(event, StoreChanged | ChangeFailed):
@@ -187,6 +190,16 @@ class GroupSession:
         if any(isinstance(effect, of_members) for effect in effects):
             self._members_changed()
         self._set_timer()
+
+    def _follow_restore(self, before: Session, effects: Iterable[Effect]) -> None:
+        if self._states is None:
+            return
+        if self.state.offset != before.offset:
+            self._states.follow_anew()
+        for name in (each.group for each in effects if isinstance(each, GroupChanged)):
+            previous, present = (each.groups.get(name, Group()) for each in (before, self.state))
+            if previous.is_being_restored and not present.is_being_restored:
+                self._states.replace_copies(name)
 
     def _perform(self, effect: Effect) -> None:
         match effect:
@@ -345,9 +358,10 @@ class GroupSession:
                 connection.refuse(effect.kind, effect.reason)
             case Leads():
                 token = effect.token + self.state.offset if effect.token else None
-                connection.send({"leads": {"token": token, "until": effect.until}})
+                self._send_term(connection, {"leads": {"token": token, "until": effect.until}}, has_term=bool(token))
             case StopLeading():
-                connection.send({"stop": {"token": effect.token + self.state.offset, "why": effect.why}})
+                stop = {"token": effect.token + self.state.offset, "why": effect.why}
+                self._send_term(connection, {"stop": stop}, has_term=False)
             case Forget():
                 connection.send({"left": {}})
                 connection.close()
@@ -355,6 +369,25 @@ class GroupSession:
                 request = effect.request or None
                 failure = {"id": request, "kind": effect.kind, "reason": effect.reason}
                 connection.send({"failed": failure} if effect.kind else {"handed": {"id": request, "to": effect.to}})
+
+    def _send_term(self, connection: Connection, message: Message, *, has_term: bool) -> None:
+        """Send messages about terms in order. A leader with an outdated copy would overwrite restored values."""
+        if connection.number in self._delayed:
+            self._delayed[connection.number].append(message)
+        elif has_term and self._has_outdated_copy(connection):
+            self._delayed[connection.number] = [message]
+            self._loop.spawn(self._send_delayed(connection))
+        else:
+            connection.send(message)
+
+    async def _send_delayed(self, connection: Connection) -> None:
+        while self._has_outdated_copy(connection):  # noqa: ASYNC110 - a reader ends in many ways
+            await asyncio.sleep(COPIES_S)
+        for message in self._delayed.pop(connection.number):
+            connection.send(message)
+
+    def _has_outdated_copy(self, connection: Connection) -> bool:
+        return self._states is not None and self._states.has_outdated_copy(connection.number)
 
     def _joined(self, number: int) -> dict[str, Any]:
         local = self.state.locals[number]

@@ -49,6 +49,8 @@ class _Following(NamedTuple):
     lease: int
     """That of the daemon when the request came. While it is the same, etcd has not been replaced."""
     reader: Reader
+    is_replacement: bool = False
+    """Whether the member has a copy from before a restore, until the reader has sent the new one."""
 
 
 class _Result(NamedTuple):
@@ -121,10 +123,27 @@ class States:
         """Send all copies again, because the offset has changed. Changes go on, unless etcd may be another one."""
         for each in [each for each in self._following.values() if each.reader.watch is not None]:
             if each.fields["since"] is None:
-                self.follow(each.reader.connection, each.group, each.fields)
+                self._replace_copy(each)
             elif each.lease != self._lease():
                 self.forget(each.reader.connection, each.fields["id"])
                 _refuse_changes(each.reader.connection, each.fields)
+
+    def replace_copies(self, group: str) -> None:
+        """Send a group's copies again at the end of its restore. A watch cannot tell when it has sent all of that."""
+        for each in [each for each in self._following.values() if each.reader.watch is not None]:
+            if each.group == group and each.fields["since"] is None:
+                self._replace_copy(each)
+
+    def has_outdated_copy(self, number: int) -> bool:
+        """Return whether the member with a connection has yet to get a copy that has the last restore."""
+        own = (each for (asked, _), each in self._following.items() if asked == number and each.is_replacement)
+        return any(each.reader.watch is not None and not each.reader.revision for each in own)
+
+    def _replace_copy(self, following: _Following) -> None:
+        connection = following.reader.connection
+        self.follow(connection, following.group, following.fields)
+        asked = connection.number, following.fields["id"]
+        self._following[asked] = self._following[asked]._replace(is_replacement=True)
 
     def _offset(self) -> int:
         return self._session().offset
