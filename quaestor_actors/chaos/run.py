@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import signal
 import time
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from types import FrameType
 
+from quaestor_actors.adapters.machine.interruption import treat_sigterm_as_ctrl_c
 from quaestor_actors.chaos.checks import ANSWER_WITHIN_S, services_of, why_unhealthy
 from quaestor_actors.chaos.client import Client
 from quaestor_actors.chaos.cluster import ChaosCluster
@@ -64,7 +63,7 @@ def run(cluster: ChaosCluster, plan: Iterable[Step], *, seconds: float | None, s
     can_ask = balancer is not None and balancer.certificate is None and services
     client = Client(balancer, services, watcher.add_answer) if balancer is not None and can_ask else None
     try:
-        with _sigterm_as_ctrl_c():
+        with treat_sigterm_as_ctrl_c():
             return _ChaosRun(cluster, watcher, client, say).go(plan, seconds)
     finally:
         if client is not None:
@@ -282,18 +281,6 @@ def _expect_same_members(before: ProcessSnapshot, after: ProcessSnapshot) -> Non
     was, now = ({each.name: each.pid for role in roles for each in seen.of(role)} for seen in (before, after))
     if changed := sorted(name for name in was.keys() | now.keys() if was.get(name) != now.get(name)):
         raise BrokenError(f"{', '.join(changed)} must keep the same process, but did not")
-
-
-@contextmanager
-def _sigterm_as_ctrl_c() -> Iterator[None]:
-    def interrupt(_number: int, _frame: FrameType | None) -> None:
-        raise KeyboardInterrupt
-
-    before = signal.signal(signal.SIGTERM, interrupt)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGTERM, before)
 
 
 def _ends_launcher(action: PlannedFault) -> bool:

@@ -29,6 +29,7 @@ BACKUP = Backup(
     jobs={JobName("Bills", "a1"): Record(runs=(RUN,), paused="stopped by hand", totals={"succeeded": 7})},
     steps={"Migrate": '{"version":1,"runs":[]}'},
 )
+NIGHTLY = replace(BACKUP, source="3fa2")
 
 
 def test__sample_of_format_1__is_read():
@@ -68,21 +69,42 @@ def test__restore__unusable_file__says_why(tmp_path: Path, make, what: str):
 
 
 def test__write__through_a_link__replaces_its_target_by_a_private_file(tmp_path: Path):
-    (tmp_path / "file").write_bytes(SAMPLE)
+    write_backup(tmp_path / "file", NIGHTLY, is_forced=False)
     (tmp_path / "link").symlink_to("file")
-    write_backup(tmp_path / "link", replace(BACKUP, highest=403), is_forced=False)
+    write_backup(tmp_path / "link", replace(NIGHTLY, highest=403), is_forced=False)
     assert (read_backup(tmp_path / "file").highest, (tmp_path / "file").stat().st_mode & 0o777) == (403, 0o600)
     assert sorted(each.name for each in tmp_path.iterdir()) == ["file", "link"]
 
 
-@pytest.mark.parametrize("content", [b"agents: []\n", SAMPLE.replace(b"402", b"403")])
-def test__write__over_another_file_or_later_data__needs_force(tmp_path: Path, content: bytes):
+@pytest.mark.parametrize("content", [b"agents: []\n", SAMPLE])
+def test__write__over_another_file_or_a_backup_without_a_source__needs_force(tmp_path: Path, content: bytes):
     (file := tmp_path / "file").write_bytes(content)
     with pytest.raises(ConflictError, match="--force"):
         write_backup(file, BACKUP, is_forced=False)
     assert file.read_bytes() == content
     write_backup(file, BACKUP, is_forced=True)
     assert read_backup(file) == BACKUP
+
+
+@pytest.mark.parametrize(
+    ("other", "what"),
+    [
+        ({"highest": 401}, "up to revision 402, and the new one only up to 401"),
+        ({"source": "77c1", "highest": 9000}, "not known to be of this etcd's current data"),
+        ({"cluster": "test"}, "of the cluster 'shop', and the new one is of the cluster 'test'"),
+        ({"cluster": "", "only_group": "shop"}, "the new one is of the group 'shop'"),
+    ],
+)
+def test__write__over_a_backup_of_other_or_later_data__is_refused(tmp_path: Path, other, what: str):
+    write_backup(tmp_path / "file", NIGHTLY, is_forced=False)
+    with pytest.raises(ConflictError, match=what):
+        write_backup(tmp_path / "file", replace(NIGHTLY, **other), is_forced=False)
+
+
+@pytest.mark.parametrize(("name", "what"), [("-", "standard input"), ("new/", "directory"), ("new/.", "directory")])
+def test__backup__no_name_of_a_file__is_refused(name: str, what: str):
+    answer = quaestor("backup", name)
+    assert (answer.code, what in answer.err) == (2, True)
 
 
 def test__write__over_a_pipe__is_refused_even_with_force(tmp_path: Path):
@@ -97,7 +119,7 @@ def test__write__without_room__keeps_the_previous_backup(tmp_path: Path):
     resource.setrlimit(resource.RLIMIT_FSIZE, (100, limits[1]))
     try:
         with pytest.raises(OperationError, match="cannot write"):
-            write_backup(file, BACKUP, is_forced=False)
+            write_backup(file, BACKUP, is_forced=True)
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     assert (file.read_bytes(), list(tmp_path.iterdir())) == (SAMPLE, [file])
@@ -106,5 +128,5 @@ def test__write__without_room__keeps_the_previous_backup(tmp_path: Path):
 def test__write__contents_that_do_not_come_back__keeps_the_previous_backup(tmp_path: Path):
     (file := tmp_path / "file").write_bytes(SAMPLE)
     with pytest.raises(OperationError, match="when read back, the new file is damaged in line 2"):
-        write_backup(file, replace(BACKUP, values={ValueName("shop", "", "last"): 5}), is_forced=False)
+        write_backup(file, replace(BACKUP, values={ValueName("shop", "", "last"): 5}), is_forced=True)
     assert (file.read_bytes(), list(tmp_path.iterdir())) == (SAMPLE, [file])

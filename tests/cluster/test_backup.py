@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import json
 import shutil
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from support.etcd import run_etcd
 from support.floating_hosts import run_hosts
 from support.waiting import wait_until
+
+from quaestor_actors.core.hosts.agreement_text import format_agreement, parse_agreement
+from quaestor_actors.core.hosts.cluster_keys import agreement_key
 
 JOBS = """
 - {agentType: Tick, executablePath: echo, schedule: "* * * * * *"}
@@ -20,6 +24,7 @@ OF_HOSTS = (
     "- {agentType: Bills, executablePath: echo, schedule: manual, floating: {}}",
     "- {agentType: Sweep, executablePath: echo, schedule: manual}",
     "- {agentType: Migrate, executablePath: echo, probe: none, restart: temporary, floating: {count: 1}}",
+    "- {agentType: Import, executablePath: echo, probe: none, restart: temporary, floating: {}}",
     "- {agentType: Web, executablePath: sleep, commandLineArguments: '999', probe: none,",
     "   clusterShutdownAction: Kill, dependsOn: {Migrate: completed}}",
 )
@@ -87,10 +92,18 @@ def test__total_loss_of_hosts__tokens_rise_and_records_return(tmp_path: Path):
         wait_until(lambda: len(list_jobs(hosts["a1"])) == 3 and "succeeded" in str(hosts.keys("steps/")), 60, "all")
         assert hosts.testimonies()[-1].token < token
 
-        assert "restart Witness/1 with a new token" in hosts["a1"].run("restore", str(file), "--yes").stdout
+        plan = hosts["a1"].run("restore", str(file), "--yes").stdout
+        assert "restart Witness/1 with a new token" in plan
+        assert ("start Import/1" in plan, "start Migrate/1" in plan, "start Bills/1" in plan) == (True, False, False)
 
         wait_until(lambda: hosts.testimonies()[-1].token > token, what="a higher token")
         wait_until(lambda: list_jobs(hosts["a1"]) == saved, what="the records")
         assert (saved["Bills/1"], saved["Sweep/1a2"], hosts.keys("steps/")) == ((True, 1), (True, 1), steps)
         succeed(hosts["a1"], "restart", "Migrate@a1")
         succeed(hosts["a1"], "run-now", "Bills")
+
+        agreement = parse_agreement(etcd.ctl("get", "--print-value-only", agreement_key("test")))
+        others = {item: count for item, count in agreement.counts.items() if not item.endswith("a1")}
+        etcd.ctl("put", agreement_key("test"), format_agreement(replace(agreement, counts=others)))
+        refused = hosts["a1"].run("restore", str(file), "--yes")
+        assert (refused.returncode, "does not list a1" in refused.stderr) == (5, True)

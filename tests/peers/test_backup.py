@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import signal
 import stat
 import subprocess
 import sys
@@ -64,6 +66,9 @@ def test__backup__total_loss__restore__the_data_are_back_and_no_number_falls(gro
             stock, early = member.state("stock"), wait_until(lambda: member.term)
             stock["weed"] = 1
             assert early.token < token
+            for number in range(30):
+                stock["weed"] = number % 2
+            assert stock.revision > read_backup(file).highest
             refused = quaestor("backup", str(file))
             assert (refused.code, "may have data that are lost" in refused.err) == (5, True)
             unasked = quaestor("restore", str(file))
@@ -84,6 +89,7 @@ def test__backup__total_loss__restore__the_data_are_back_and_no_number_falls(gro
             assert term.state("stock").change("pear", lambda number: number + 1) == 6
             assert next(stock.changes(since=before)).revision == stock.revision
             token, revision = term.token, stock.revision
+            succeed("backup", shutil.copy(file, tmp_path / "next.backup"))
 
 
 def test__restore__in_place__readers_follow_and_other_groups_keep_their_values(groups: Groups, tmp_path: Path):
@@ -188,3 +194,47 @@ def test__restore__before_any_member_runs__the_first_term_has_a_high_token(group
     with Cluster("shop") as member:
         assert wait_until(lambda: member.term).token > before * 1_000_000
         assert len(member.state("stock")) == 300
+
+
+@pytest.mark.parametrize("is_daemon_killed", [False, pytest.param(True, marks=pytest.mark.long)])
+def test__restore__the_first_term_begins_with_a_copy_that_has_all_of_it(groups: Groups, tmp_path, is_daemon_killed):
+    values = {ValueName("shop", "stock", str(number)): f'"{"x" * 20_000}"' for number in range(100)}
+    write_backup(tmp_path / "file", Backup(taken_at=0, groups=frozenset({"shop"}), values=values), is_forced=False)
+    with Cluster("shop", "a", lease_s=60), Cluster("shop", "b", lease_s=60) as member:
+        stock, counts = member.state("stock"), []
+        with member._membership.waking(lambda: member.term and counts.append(len(stock))):
+            # The member reads nothing meanwhile, so the daemon cannot send it all values.
+            with member._membership.lock:
+                succeed("restore", tmp_path / "file", "--yes")
+                if is_daemon_killed:
+                    os.kill(groups.daemon(), signal.SIGKILL)
+            wait_until(lambda: counts)
+        assert counts[0] == len(values)
+
+
+@pytest.mark.long
+def test__restore__more_than_the_quota__changes_nothing(groups: Groups, tmp_path: Path, monkeypatch):
+    del groups
+    values = {ValueName("shop", "stock", str(number)): "1" * 100_000 for number in range(20)}
+    write_backup(tmp_path / "file", Backup(taken_at=0, groups=frozenset({"shop"}), values=values), is_forced=False)
+    with run_etcd(tmp_path, "--quota-backend-bytes=2000000") as etcd:
+        monkeypatch.setenv("QUAESTOR_ETCD", etcd.nodes[0].address)
+        answer = quaestor("restore", str(tmp_path / "file"), "--yes")
+        assert (answer.code, "with a quota of 2,000,000" in answer.err) == (5, True)
+        assert "stock" not in etcd.ctl("get", "--prefix", "--keys-only", "quaestor/")
+
+
+@pytest.mark.long
+def test__restore__sigterm__says_so_and_lets_the_group_go_on(groups: Groups, tmp_path: Path):
+    del groups
+    write_stock(tmp_path / "file", 10_000)
+    with Cluster("shop", "a") as member:
+        stock = member.state("stock")
+        arguments = [QUAESTOR, "restore", tmp_path / "file", "--yes"]
+        with subprocess.Popen(arguments, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as command:
+            while not stock and command.poll() is None:
+                time.sleep(0.001)
+            command.send_signal(signal.SIGTERM)
+            assert "the restore is incomplete" in command.communicate()[1]
+        assert command.returncode == 130
+        stock["pear"] = 1

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import aclosing
@@ -13,12 +14,20 @@ from typing import TypeVar
 from quaestor_actors.adapters.etcd.store import EtcdStore
 from quaestor_actors.core.backup.elections import list_groups
 from quaestor_actors.core.hosts import cluster_keys
+from quaestor_actors.core.hosts.agreement_text import parse_agreement
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.peers.group import Group
 from quaestor_actors.core.peers.keys import ValueName
 from quaestor_actors.core.revision_offset import read_offset
 from quaestor_actors.core.spec import Slot
-from quaestor_actors.core.store import KeyValue, StoreFullError, StoreUnavailableError
+from quaestor_actors.core.store import (
+    HasRevision,
+    KeyValue,
+    Put,
+    StoreDeniedError,
+    StoreFullError,
+    StoreUnavailableError,
+)
 
 T = TypeVar("T")
 
@@ -42,6 +51,12 @@ class Stored:
     """Likewise of one-off steps."""
     running_steps: frozenset[str]
     """The one-off steps that a host runs now."""
+    claims: frozenset[Slot]
+    """The floating members that a host has."""
+    hosts: frozenset[str]
+    """Those that the cluster's agreement lists; empty: there is none."""
+    sources: Mapping[str, str]
+    """By `keys.source_key`."""
 
 
 async def repeat(call: Callable[[], Awaitable[T]]) -> T:
@@ -59,6 +74,22 @@ async def repeat(call: Callable[[], Awaitable[T]]) -> T:
             if isinstance(error, StoreFullError) or time.monotonic() > give_up_at:
                 raise
         await asyncio.sleep(RETRY_S)
+
+
+async def create_source(etcd: EtcdStore, key: str) -> str:
+    """Write a random text into a key unless it has one; return why etcd refuses that, or an empty text.
+
+    Raises:
+        StoreError: etcd does not answer.
+    """
+    if (await repeat(partial(etcd.get, key))).entries:
+        return ""
+    put, is_missing = Put(key=key, value=os.urandom(16).hex()), HasRevision(key=key, mod_revision=0)
+    try:
+        await repeat(partial(etcd.transact, [put], conditions=[is_missing]))
+    except (StoreFullError, StoreDeniedError) as error:
+        return str(error)
+    return ""
 
 
 async def read_stored(etcd: EtcdStore, cluster: str) -> Stored:
@@ -85,6 +116,7 @@ async def _read_stored(etcd: EtcdStore, cluster: str) -> Stored:
         entries |= {each.key: each async for each in read(cluster_keys.prefix_of(cluster))}
     offsets = (read_offset(entries.get(key)) for key in (keys.OFFSET_KEY, cluster_keys.offset_key(cluster)))
     slots = {key: slot for key in entries if (slot := cluster_keys.parse_slot(key))}
+    agreement = entries.get(cluster_keys.agreement_key(cluster))
     return Stored(
         highest=revision + max(offsets),
         groups=list_groups(entries.values()),
@@ -92,6 +124,9 @@ async def _read_stored(etcd: EtcdStore, cluster: str) -> Stored:
         jobs={s.agent: entries[key].value for key, s in slots.items() if key == cluster_keys.record_key(cluster, s)},
         steps={s.agent: entries[key].value for key, s in slots.items() if key == cluster_keys.step_key(cluster, s)},
         running_steps=frozenset(s.agent for s in slots.values() if _is_running(entries, cluster, s)),
+        claims=frozenset(s for key, s in slots.items() if key == cluster_keys.claim_key(cluster, s)),
+        hosts=frozenset() if agreement is None else parse_agreement(agreement.value).hosts,
+        sources={each.key: each.value async for each in read(keys.SOURCES)},
     )
 
 

@@ -67,6 +67,11 @@ class Restore:
                 await self._write(batch)
             if cluster:
                 await self._write_records(cluster, jobs)
+            if source := self._backup.source:
+                # Only now may the next backup replace this one.
+                await self._write(
+                    [Put(key=keys.source_key(self._backup.cluster, self._backup.only_group), value=source)]
+                )
             await self._stand_back()
         finally:
             renewing.cancel()

@@ -10,7 +10,7 @@ from typing import BinaryIO
 
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
-from quaestor_actors.core.backup.contents import Backup
+from quaestor_actors.core.backup.contents import Backup, describe_loss
 from quaestor_actors.core.backup.file_format import (
     BEGINNING,
     UnusableBackupError,
@@ -37,7 +37,7 @@ def write_backup(path: Path, backup: Backup, *, is_forced: bool) -> None:
     Args:
         path: the file. A link stays, and its target is replaced.
         backup: the content.
-        is_forced: also replace a file that is no backup, or a backup with data that etcd has lost since.
+        is_forced: also replace a file that is no backup, or a backup that may have data which this one lacks.
 
     Raises:
         ConflictError: the file must not be replaced.
@@ -74,11 +74,8 @@ def _check_replaceable(path: Path, backup: Backup, *, is_forced: bool) -> None:
             previous = parse_header(file.readline())
     except UnusableBackupError as error:
         raise ConflictError(f"{path} {error}: {remedy}") from error
-    if previous.highest > backup.highest:
-        raise ConflictError(
-            f"{path} has a backup up to revision {previous.highest}, and the new one only up to {backup.highest}, so "
-            f"it may have data that are lost: {remedy}"
-        )
+    if loss := describe_loss(previous, backup):
+        raise ConflictError(f"{path} {loss}: {remedy}")
 
 
 @contextmanager

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.operator import CommandRequest
+from quaestor_actors.actors.messages.view import HostView
 from quaestor_actors.adapters.machine.user_name import user_name
 from quaestor_actors.cli.asking.backup import list_floating, list_members
 from quaestor_actors.cli.asking.backup_etcd import Etcd, find_cluster_etcd, list_daemon_etcds
@@ -30,6 +31,7 @@ RECORDS_AT_ONCE = 100
 """They must fit a message."""
 POLL_S = 0.1
 INCOMPLETE = "the restore is incomplete: run it again"
+SPACE_REMEDY = "delete data, raise its --quota-backend-bytes, or restore one group with --group"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,28 +89,38 @@ def plan_restore(backup: Backup, target: Target) -> RestorePlan:
     """Return what a restore would change now.
 
     Raises:
-        ConflictError: a one-off step runs, whose result would be lost.
+        ConflictError: this host is not listed, a one-off step runs whose result would be lost, or etcd lacks the space.
         StoreError: etcd refuses, or does not answer.
     """
-    plan = RestorePlan() if target.cluster is None else _plan_cluster(backup, target.cluster, target.etcd)
+    hosts = {} if target.cluster is None else ask_status(target.cluster)
+    plan = RestorePlan() if target.cluster is None else _plan_cluster(backup, hosts, target.etcd)
     if (etcd := target.etcd) is None:
         return plan
     # A cluster without etcd needs no gRPC.
     from quaestor_actors.adapters.etcd.backup import read_stored
 
     stored = etcd.use(lambda store: read_stored(store, etcd.cluster))
+    here = next((name for name, host in hosts.items() if host.state == "here"), "")
+    if here and stored.hosts and here not in stored.hosts:
+        listed = ", ".join(sorted(stored.hosts))
+        raise ConflictError(f"another host's configuration does not list {here}: restore the backup on one of {listed}")
     if running := sorted(stored.running_steps):
         raise ConflictError(f"the one-off step {', '.join(running)} runs: restore the backup when it has ended")
+    if (space := etcd.read_space()) and (lack := changes.describe_lack_of_space(backup, stored.values, space)):
+        raise ConflictError(f"{lack}: {SPACE_REMEDY}; nothing was restored")
+    # Each claim gets a new token, also that of a member which has ended, or whose host does not answer.
+    jobs = {*stored.jobs, *(name.agent for name, each, _ in list_members(hosts) if each.job is not None)}
+    claimed = {f"{slot.agent}/{slot.number}" for slot in stored.claims if slot.agent not in jobs}
     return replace(
         plan,
+        other_starts=tuple(sorted(claimed - plan.restarts.keys())),
         etcd=etcd.name,
         values=changes.count_changes(backup, stored.values),
         leaders=elections.find_leaders(stored.groups),
     )
 
 
-def _plan_cluster(backup: Backup, directory: Path, etcd: Etcd | None) -> RestorePlan:
-    hosts = ask_status(directory)
+def _plan_cluster(backup: Backup, hosts: Mapping[str, HostView], etcd: Etcd | None) -> RestorePlan:
     members = list_members({name: host for name, host in hosts.items() if host.is_current})
     on_hosts = [name for name, each, floats in members if each.job is not None and not floats]
     # A floating job may be between two hosts, where it has a place and no member.

@@ -13,6 +13,7 @@ from quaestor_actors.cli.asking.hosts import ask_status, running_cluster, why_no
 from quaestor_actors.cli.remarks import remark
 from quaestor_actors.core.backup.contents import Backup, JobName, select_group
 from quaestor_actors.core.job.record import Record, record_in
+from quaestor_actors.core.peers import keys
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 
 
@@ -27,17 +28,18 @@ def collect_backup(cluster: str | None, group: str | None) -> Backup:
     """
     etcds = list_daemon_etcds()
     if group is not None:
-        return select_group(_read_etcd(_find_group_etcd(group, etcds)), group)
+        found = _read_etcd(_find_group_etcd(group, etcds), keys.source_key("", group))
+        return replace(select_group(found, group), source=found.source)
     try:
         directory = running_cluster(cluster)
     except NotRunningError as error:
         if cluster is not None:
             raise
-        return _read_etcd(_find_only_etcd(etcds, error))
+        return _read_etcd(_find_only_etcd(etcds, error), keys.source_key("", ""))
     etcd = find_cluster_etcd(directory, etcds) or min(etcds.values(), key=lambda each: not each.is_local, default=None)
     for name in sorted(name for each in etcds.values() if etcd and each.name != etcd.name for name in each.groups):
         remark(f"left out: the group {name} uses another etcd, so it needs a backup with --group")
-    backup = Backup(taken_at=time.time()) if etcd is None else _read_etcd(etcd)
+    backup = Backup(taken_at=time.time()) if etcd is None else _read_etcd(etcd, keys.source_key(directory.name, ""))
     return replace(backup, cluster=directory.name, jobs={**_collect_jobs(directory), **backup.jobs})
 
 
@@ -76,10 +78,12 @@ def _find_only_etcd(etcds: Mapping[str, Etcd], no_cluster: NotRunningError) -> E
     return used[0]
 
 
-def _read_etcd(etcd: Etcd) -> Backup:
+def _read_etcd(etcd: Etcd, source_key: str) -> Backup:
     # The backup of a cluster without etcd needs no gRPC.
-    from quaestor_actors.adapters.etcd.backup import read_stored
+    from quaestor_actors.adapters.etcd.backup import create_source, read_stored
 
+    if refusal := etcd.use(lambda store: create_source(store, source_key)):
+        remark(f"replacing this backup may need --force, because its source cannot be noted in etcd: {refusal}")
     stored = etcd.use(lambda store: read_stored(store, etcd.cluster))
     jobs = {}
     for agent, text in stored.jobs.items():
@@ -90,6 +94,7 @@ def _read_etcd(etcd: Etcd) -> Backup:
     joined = {name for name, group in stored.groups.items() if group.members}
     return Backup(
         taken_at=time.time(),
+        source=stored.sources.get(source_key, ""),
         is_local=etcd.is_local,
         highest=stored.highest,
         groups=frozenset(joined | {name.group for name in stored.values}),

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import aclosing, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -15,6 +15,7 @@ from urllib.parse import quote
 from quaestor_actors.adapters.records import store_file
 from quaestor_actors.cli.asking.peers import ask_shown, folder
 from quaestor_actors.cluster.door import short_address
+from quaestor_actors.core.etcd.space import DEFAULT_QUOTA_BYTES, Space, SpaceRules
 from quaestor_actors.core.location import UNIX_SCHEME, ClientTls, join_address, split_address
 from quaestor_actors.core.peers import keys
 from quaestor_actors.core.spec import StoreSpec
@@ -46,6 +47,10 @@ class Etcd:
         """Connect, and return the result of some work."""
         return asyncio.run(self._use(work))
 
+    def read_space(self) -> Space | None:
+        """Return the space of its fullest server; None: none tells it. The quota is 0 if it is not known."""
+        return asyncio.run(self._read_space())
+
     async def _use(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
         # The backup of a cluster without etcd needs no gRPC.
         from quaestor_actors.adapters.etcd.store import EtcdStore
@@ -53,16 +58,30 @@ class Etcd:
         # The adapter logs its errors, and a command raises them.
         log = logging.getLogger("quaestor.backup")
         log.addHandler(logging.NullHandler())
-        with ExitStack() as stack:
-            spec, host = self.spec, self.spec.endpoints[0][0]
-            if host.startswith(UNIX_SCHEME):
-                path = stack.enter_context(short_address(folder(), host.removeprefix(UNIX_SCHEME)))
-                spec = replace(spec, endpoints=((UNIX_SCHEME + quote(os.fsencode(path), safe="/:"), 0),))
+        with self._resolve_spec() as spec:
             store = EtcdStore(spec, environ=os.environ, log=log, readable_key=keys.PREFIX)
             try:
                 return await work(store)
             finally:
                 await store.close()
+
+    async def _read_space(self) -> Space | None:
+        # Likewise.
+        from quaestor_actors.adapters.etcd.space import SpaceReader
+
+        rules = SpaceRules(is_kept=True, quota_bytes=DEFAULT_QUOTA_BYTES if self.is_local else 0)
+        with self._resolve_spec() as spec:
+            async with aclosing(SpaceReader([spec], rules, environ=os.environ)) as reader:
+                return await reader.read()
+
+    @contextmanager
+    def _resolve_spec(self) -> Iterator[StoreSpec]:
+        host = self.spec.endpoints[0][0]
+        if not host.startswith(UNIX_SCHEME):
+            yield self.spec
+            return
+        with short_address(folder(), host.removeprefix(UNIX_SCHEME)) as path:
+            yield replace(self.spec, endpoints=((UNIX_SCHEME + quote(os.fsencode(path), safe="/:"), 0),))
 
 
 def find_cluster_etcd(directory: Path, of_daemon: Mapping[str, Etcd]) -> Etcd | None:

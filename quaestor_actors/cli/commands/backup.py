@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import time
 from pathlib import Path
 
 import click
 
+from quaestor_actors.adapters.machine.interruption import treat_sigterm_as_ctrl_c
 from quaestor_actors.adapters.records.backup_file import read_backup, write_backup
 from quaestor_actors.cli.acting.restoring import INCOMPLETE, await_cluster, carry_out, open_target, plan_restore
 from quaestor_actors.cli.asking.backup import collect_backup
@@ -26,7 +28,17 @@ from quaestor_actors.errors import ConflictError, NotRunningError, OperationErro
 CLOCK_ERROR_S = 60.0
 """The clocks of two machines may differ so much without a warning."""
 
-file_argument = click.argument("file", type=click.Path(path_type=Path, readable=False))
+
+def _parse_file(_context: click.Context, _parameter: click.Parameter, text: str) -> Path:
+    if text == "-":
+        raise click.BadParameter("a backup does not go through standard input or output: name a file")
+    # `Path` would drop this end.
+    if os.path.basename(text) in {"", ".", ".."}:  # noqa: PTH119
+        raise click.BadParameter(f"{text!r} names a directory: name a file, such as shop.backup")
+    return Path(text)
+
+
+file_argument = click.argument("file", type=click.Path(readable=False), callback=_parse_file)
 group_option = click.option(
     "--group", metavar="NAME", shell_complete=group_names, help="Only this group, in the etcd that it uses here."
 )
@@ -34,7 +46,7 @@ group_option = click.option(
 
 @click.command()
 @file_argument
-@click.option("--force", is_flag=True, help="Replace FILE even if it is no backup, or has later data than etcd.")
+@click.option("--force", is_flag=True, help="Replace FILE even if it is no backup, or one of other or later data.")
 @group_option
 @cluster_option
 def backup(file: Path, name: str | None, group: str | None, *, force: bool) -> None:
@@ -70,7 +82,7 @@ def restore(file: Path, name: str | None, group: str | None, *, yes: bool) -> No
     _check_choice(name, group)
     found = _read(file, group)
     directory = _find_cluster(found, name)
-    with open_target(found, directory) as target:
+    with treat_sigterm_as_ctrl_c(), open_target(found, directory) as target:
         plan = plan_restore(found, target)
         _show(file, found, plan)
         if not yes:
@@ -84,7 +96,11 @@ def restore(file: Path, name: str | None, group: str | None, *, yes: bool) -> No
         remark(f"the backup is written, but {', '.join(late)} has not followed within {TIMEOUT_S:g} s")
         raise click.exceptions.Exit(ExitCode.TIMED_OUT)
     if plan.silent_hosts and any(job.host for job in found.jobs):
-        raise OperationError("not all hosts have the records of their jobs: restore again when they are back")
+        raise OperationError(
+            "everything is restored but the job records of the hosts that were left out. When they are back, pause or "
+            "resume their jobs by hand. A second restore would discard all changes to states and records since this "
+            "one"
+        )
     click.echo(f"restored {describe_backup(found)}")
 
 

@@ -27,6 +27,8 @@ class RestorePlan:
     steps: tuple[str, ...] = ()
     restarts: Mapping[str, int] = field(default_factory=dict)
     """The floating members that get a new token, each with the pid that has the old one."""
+    other_starts: tuple[str, ...] = ()
+    """The other floating members that get one: they have ended, or their host does not answer."""
     unknown_jobs: tuple[str, ...] = ()
     """The jobs of the backup that no host has."""
     silent_hosts: tuple[str, ...] = ()
@@ -63,6 +65,8 @@ def _list_changes(plan: RestorePlan) -> Iterator[str]:
         yield f"replace the record of the step {agent}"
     for member in sorted(plan.restarts):
         yield f"restart {member} with a new token"
+    for member in plan.other_starts:
+        yield f"start {member} again with a new token, even if it has finished"
 
 
 def _count(number: int, word: str) -> str:

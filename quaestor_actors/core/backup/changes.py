@@ -7,12 +7,17 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from quaestor_actors.core.backup.contents import Backup, JobName
+from quaestor_actors.core.etcd.space import Space
 from quaestor_actors.core.job.record import Record
 from quaestor_actors.core.peers.keys import ValueName
 from quaestor_actors.core.store import MAX_OPERATIONS, Delete, Operation, Put
 
 BATCH_BYTES: Final = 250_000
 """etcd takes 1.5 MB at once, but less must be on its disks within a second."""
+ENTRY_BYTES: Final = 64
+"""About what etcd stores for a change besides its key and its value."""
+PAGE_FACTOR: Final = 1.25
+"""The pages of etcd's database are not full."""
 
 
 def compare_values(backup: Backup, present: Mapping[ValueName, str]) -> Iterator[tuple[ValueName, str | None]]:
@@ -33,6 +38,27 @@ def list_operations(backup: Backup, present: Mapping[ValueName, str]) -> Iterato
     """Yield the operations that give the groups of a backup its values."""
     for name, value in compare_values(backup, present):
         yield Delete(key=name.path) if value is None else Put(key=name.path, value=value)
+
+
+def describe_lack_of_space(backup: Backup, present: Mapping[ValueName, str], space: Space) -> str:
+    """Return why a restore would fill etcd before its end; empty: it fits, by an estimate.
+
+    Previous values take space until the history is compacted. Only a full etcd is sure to get that space back soon.
+    """
+    changed = dict(compare_values(backup, present))
+    written = sum(
+        len(name.path.encode()) + len((value or "").encode()) + ENTRY_BYTES for name, value in changed.items()
+    )
+    freed = sum(len(name.path.encode()) + len(present[name].encode()) for name in changed.keys() & present.keys())
+    needed = int(written * PAGE_FACTOR)
+    used = min(space.used_bytes, space.quota_bytes)
+    is_enough = used + needed - (freed if space.has_alarm else 0) <= space.quota_bytes
+    if is_enough or not space.quota_bytes:
+        return ""
+    return (
+        f"the restore writes about {needed:,} bytes, and etcd has {space.used_bytes:,} in use, with a "
+        f"quota of {space.quota_bytes:,}"
+    )
 
 
 def divide(operations: Iterable[Operation]) -> Iterator[list[Operation]]:

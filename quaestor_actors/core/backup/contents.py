@@ -29,6 +29,11 @@ class Backup:
     """In seconds since the epoch."""
     cluster: str = ""
     """Empty: it has only groups."""
+    only_group: str = ""
+    """The group that was asked for; empty: it has all groups of its etcd."""
+    source: str = ""
+    """A random text that etcd keeps for backups of this scope. It is lost with the data, and restored with them.
+    Empty: there was no etcd, or it refused the text."""
     is_local: bool = False
     """Whether the groups were in the peers daemon's own etcd for one machine."""
     highest: int = 0
@@ -43,5 +48,29 @@ class Backup:
 
 def select_group(backup: Backup, group: str) -> Backup:
     """Return the part of a backup that belongs to one group."""
+    if backup.only_group == group:
+        return backup
     values = {name: value for name, value in backup.values.items() if name.group == group}
-    return replace(backup, cluster="", groups=frozenset({group}), values=values, jobs={}, steps={})
+    return replace(
+        backup, cluster="", only_group=group, source="", groups=frozenset({group}), values=values, jobs={}, steps={}
+    )
+
+
+def describe_loss(previous: Backup, new: Backup) -> str:
+    """Return why a file may have data that a new backup lacks, to continue a sentence about it; empty: it has none."""
+    if (scope := _describe_scope(previous)) != _describe_scope(new):
+        return f"has a backup of {scope}, and the new one is of {_describe_scope(new)}"
+    if previous.highest and not (previous.source and previous.source == new.source):
+        return "has a backup that is not known to be of this etcd's current data, so it may have data that are lost"
+    if previous.highest > new.highest:
+        return (
+            f"has a backup up to revision {previous.highest}, and the new one only up to {new.highest}, so it may have "
+            "data that are lost"
+        )
+    return ""
+
+
+def _describe_scope(backup: Backup) -> str:
+    if backup.cluster:
+        return f"the cluster {backup.cluster!r}"
+    return f"the group {backup.only_group!r}" if backup.only_group else "all groups"

@@ -53,6 +53,8 @@ def parse_header(line: bytes) -> Backup:
             return Backup(
                 taken_at=_take(document, "taken_at", float),
                 cluster=_take(document, "cluster", str),
+                only_group=str(document.get("only_group", "")),
+                source=str(document.get("source", "")),
                 is_local=_take(document, "is_local", bool),
                 highest=_take(document, "highest", int),
                 groups=frozenset(map(str, _take(document, "groups", list))),
@@ -103,6 +105,8 @@ def _list_documents(backup: Backup) -> Iterator[dict[str, Any]]:
         "version": VERSION,
         "taken_at": float(backup.taken_at),
         "cluster": backup.cluster,
+        "only_group": backup.only_group,
+        "source": backup.source,
         "is_local": backup.is_local,
         "highest": backup.highest,
         "groups": sorted(backup.groups),

@@ -17,6 +17,8 @@ RESTORING_KEY = f"{PREFIX}/restoring"
 """It exists while a backup is restored, under the lease of that command. No state can be written then."""
 VALUES = "quaestor/values/"
 """The beginning of the keys with values of groups and of shared states."""
+SOURCES = f"{VALUES}//sources/"
+"""The beginning of the keys that identify this etcd's data for backups."""
 
 
 class Part(StrEnum):
@@ -98,6 +100,11 @@ def slot_prefix(lease: int, daemon: str) -> str:
         daemon: a text that no other daemon has.
     """
     return f"{VALUES}//{lease:x}/{daemon}/"
+
+
+def source_key(cluster: str, group: str) -> str:
+    """Return the key with the source of the backups of a cluster, of one group, or else of all groups."""
+    return f"{SOURCES}{escaped(cluster)}/{escaped(group)}"
 
 
 def parse(key: str) -> Parsed | None:

@@ -1,0 +1,24 @@
+"""Lets a command end in order when it gets SIGTERM."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from types import FrameType
+
+
+@contextmanager
+def treat_sigterm_as_ctrl_c() -> Iterator[None]:
+    """Handle SIGTERM like Ctrl+C, even if that is ignored. Call it from the main thread."""
+
+    def interrupt(_number: int, frame: FrameType | None) -> None:
+        # `asyncio.run` has a handler of its own, which cancels its task.
+        handler = signal.getsignal(signal.SIGINT)
+        (handler if callable(handler) else signal.default_int_handler)(signal.SIGINT, frame)
+
+    before = signal.signal(signal.SIGTERM, interrupt)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, before)
