@@ -43,17 +43,11 @@ def list_operations(backup: Backup, present: Mapping[ValueName, str]) -> Iterato
 def describe_lack_of_space(backup: Backup, present: Mapping[ValueName, str], space: Space) -> str:
     """Return why a restore would fill etcd before its end; empty: it fits, by an estimate.
 
-    Previous values take space until the history is compacted. Only a full etcd is sure to get that space back soon.
+    Deletions make no room: previous values take space until the history is compacted.
     """
-    changed = dict(compare_values(backup, present))
-    written = sum(
-        len(name.path.encode()) + len((value or "").encode()) + ENTRY_BYTES for name, value in changed.items()
-    )
-    freed = sum(len(name.path.encode()) + len(present[name].encode()) for name in changed.keys() & present.keys())
-    needed = int(written * PAGE_FACTOR)
-    used = min(space.used_bytes, space.quota_bytes)
-    is_enough = used + needed - (freed if space.has_alarm else 0) <= space.quota_bytes
-    if is_enough or not space.quota_bytes:
+    sizes = (len(name.path.encode()) + len((value or "").encode()) for name, value in compare_values(backup, present))
+    needed = int(sum(size + ENTRY_BYTES for size in sizes) * PAGE_FACTOR)
+    if not space.quota_bytes or space.used_bytes + needed <= space.quota_bytes:
         return ""
     return (
         f"the restore writes about {needed:,} bytes, and etcd has {space.used_bytes:,} in use, with a "
