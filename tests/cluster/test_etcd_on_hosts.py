@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from support.etcd import program
 from support.etcd_hosts import EtcdHosts
+from support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
@@ -23,8 +24,9 @@ def hosts(tmp_path: Path) -> Iterator[EtcdHosts]:
         yield made
 
 
-def value_at(hosts: EtcdHosts, host: str) -> str | None:
-    return hosts.ctl(host, "get", "key", "--print-value-only")
+def value_at(hosts: EtcdHosts, host: str) -> str:
+    """Return the value as soon as etcd answers. It pauses while a second member joins."""
+    return wait_until(lambda: hosts.ctl(host, "get", "key", "--print-value-only"), what=f"the value at {host}")
 
 
 @pytest.mark.timeout(400)
