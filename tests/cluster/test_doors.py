@@ -64,8 +64,8 @@ def test__thousand_hostile_frames_on_every_port__have_no_effect(running: Cluster
             assert client.all() == sorted(running.worker_ports)
         assert not canary.exists()
     after = running.status()
-    assert after["actors"] == [
-        {**actor, "for_s": now["for_s"]} for actor, now in zip(before["actors"], after["actors"], strict=True)
-    ]
+    # `since` comes from two clocks, and may differ by a millisecond.
+    times = {"for_s": None, "since": None}
+    assert [actor | times for actor in after["actors"]] == [actor | times for actor in before["actors"]]
     assert [member["pid"] for member in after["members"]] == [member["pid"] for member in before["members"]]
     assert running.stop() == 0
