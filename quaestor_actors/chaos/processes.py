@@ -47,6 +47,8 @@ class SeenProcess:
     port: int | None = None
     """Only of members."""
     is_stopped: bool = False
+    is_actor: bool = False
+    """An actor that no fault is aimed at, such as etcd's keeper, has no role."""
 
     def __str__(self) -> str:
         """For people."""
@@ -67,7 +69,7 @@ class ProcessSnapshot:
 
     def by_name(self, name: str) -> SeenProcess | None:
         """Return the process of a member, or of an actor that has one of its own."""
-        return next((each for each in self.processes if each.role and each.name == name), None)
+        return next((each for each in self.processes if (each.role or each.is_actor) and each.name == name), None)
 
     def of_actor(self, name: str) -> SeenProcess | None:
         """Return the process in which an actor runs."""
@@ -146,6 +148,7 @@ def _read_process(pid: int, marks: Marks, launcher_pid: int | None) -> tuple[See
         name=name,
         port=port,
         is_stopped=fields[0] in _STOPPED,
+        is_actor=is_actor,
     )
     return seen, mark
 
