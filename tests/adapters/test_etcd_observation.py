@@ -19,6 +19,7 @@ from quaestor_actors.core.etcd.space import SpaceRules, describe_shortage
 from quaestor_actors.core.location import ClientTls
 
 QUOTA = 1 << 20
+VALUE_BYTES = 20_000
 
 
 @pytest.fixture
@@ -37,13 +38,16 @@ async def test__an_etcd_fills_up__a_warning_comes_before_the_alarm(tmp_path: Pat
         # The first server does not answer.
         store = etcd.spec(endpoints=(("127.0.0.1", free_port()), etcd.nodes[0].endpoint))
         seen = []
-        for number in range(12):
+        # The file grows by several times the size of a value, so these are small beside the quota.
+        for number in range(2 * QUOTA // VALUE_BYTES):
             with suppress(subprocess.CalledProcessError):
-                etcd.ctl("put", f"key{number}", "x" * 100_000)
+                etcd.ctl("put", f"key{number}", "x" * VALUE_BYTES)
             addresses, space = await observe(store, SpaceRules())
             assert space is not None
             assert (addresses, space.quota_bytes) == ((), QUOTA)
-            seen.append((describe_shortage(space, is_kept=True) is not None, space.has_alarm))
+            seen.append((describe_shortage(space, is_kept=False) is not None, space.has_alarm))
+            if space.has_alarm:
+                break
         assert list(dict.fromkeys(seen)) == [(False, False), (True, False), (True, True)]
         assert space is not None
         assert space.used_bytes < space.size_bytes

@@ -248,7 +248,8 @@ def test__server_of_open_logs_hangs__a_new_tree_starts_and_nothing_is_lost(clust
             server.send_signal(signal.SIGCONT)
             wait_until(lambda: f"started as {pid}" in cluster.run("logs", "Shop/1").stdout, what="the output")
             wait_until(lambda: cluster.run("events", "Shop/1", "-o", "json").stdout.count(f'"pid": {pid}'))
-            wait_until(lambda: "adopted" in (share / cluster.name / "system.log").read_text(), what="the actors' log")
+            log = share / cluster.name / "system.log"
+            wait_until(lambda: log.exists() and "adopted 2 members" in log.read_text(), 20, "the new actors' log")
             assert_down_works(cluster)
             assert "starting the tree again" in (share / cluster.name / "launcher.log").read_text()
         finally:

@@ -15,6 +15,7 @@ MAX_BYTES = 10_000_000
 """A longer log is moved to `system.log.1`."""
 LOOK_S = 1.0
 RETRY_S = 30.0
+"""After a rotation has failed, as each one copies the file. Output in memory is not kept waiting so long."""
 
 
 class SystemLog:
@@ -25,7 +26,7 @@ class SystemLog:
         self._path = path
         self._file = OutputFile(path, admin)
         self._say = say
-        self._look_at = 0.0
+        self._look_at = self._rotate_at = 0.0
         self._has_failed = False
 
     def keep(self) -> None:
@@ -33,20 +34,20 @@ class SystemLog:
         now = time.monotonic()
         if now < self._look_at:
             return
+        self._look_at = now + LOOK_S
         try:
             mishap = self._file.look()
             if mishap is not None and mishap.what != IN_MEMORY:
                 self._say(f"{self._path} was removed or renamed, and is written again")
-            self._file.rotate(max_bytes=MAX_BYTES, files=1)
+            if now >= self._rotate_at:
+                self._rotate_at = now + RETRY_S
+                self._file.rotate(max_bytes=MAX_BYTES, files=1)
+                self._rotate_at, self._has_failed = now, False
         except LogRotationError as error:
             # For a full or broken disk, `RuntimeFiles` reports one fault for all files.
             if not self._has_failed and not fault_of(self._path.parent):
                 self._say(str(error))
             self._has_failed = True
-            self._look_at = now + RETRY_S
-        else:
-            self._has_failed = False
-            self._look_at = now + LOOK_S
 
     def close(self) -> None:
         """Move the last output, now that the actors have ended, and close the file."""
