@@ -54,7 +54,8 @@ def run(cluster: ChaosCluster, plan: Iterable[Step], *, seconds: float | None, s
     Args:
         cluster: a cluster that does not run yet.
         plan: the steps.
-        seconds: no step begins after this time; None: the plan is carried out to its end.
+        seconds: no further step begins when the cluster has been under test so long, without its start; None: the
+            plan is carried out to its end.
         say: called with each line of the timeline.
     """
     balancer = cluster.copy.spec.balancer
@@ -87,10 +88,11 @@ class _ChaosRun:
         interrupted = False
         try:
             self._start()
+            served_s = self._seconds()
             for step in plan:
-                if seconds is not None and self._seconds() >= seconds:
-                    break
                 self._step(step)
+                if seconds is not None and self._seconds() >= served_s + seconds:
+                    break
         except KeyboardInterrupt:
             interrupted = True
             self._say("interrupted")

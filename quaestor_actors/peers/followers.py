@@ -182,7 +182,7 @@ class Watch:
 
     def _can_serve(self, other: Watch) -> bool:
         """Return whether this watch delivers all that the readers of another one lack, and checks what they know."""
-        if not all(each.readers and each._is_idle and each._state.is_verified for each in (self, other)):  # noqa: SLF001
+        if not all(each.readers and each._is_idle and each._state.is_verified for each in (self, other)):  # noqa: SLF001 - of this class
             return False
         own, theirs = self._state, other._state
         if theirs.hashes is None:

@@ -75,6 +75,6 @@ class LinkedHosts:
         has_room: bool | None = answer.get("has_room")
         return has_room
 
-    async def announce(self, own: ListedMember, members: Sequence[ListedMember]) -> Collection[str]:  # noqa: ARG002
+    async def announce(self, own: ListedMember, members: Sequence[ListedMember]) -> Collection[str]:  # noqa: ARG002 - as in `OtherHosts`
         """Return no members: each report has the hosts that its daemon names now."""
         return ()

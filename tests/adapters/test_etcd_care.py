@@ -28,6 +28,7 @@ from quaestor_actors.core.store import StoreError, StoreFullError
 QUOTA = 4_000_000
 SMALL = (f"--quota-backend-bytes={QUOTA}", "--backend-batch-limit=1", *upkeep.own_arguments(()))
 VALUE = "x" * 100_000
+ASKED = re.compile(r"cannot defragment the etcd of (\S+)")
 
 
 @pytest.fixture(autouse=True)
@@ -46,11 +47,11 @@ async def connected(cluster: EtcdCluster, number: int = 0) -> AsyncIterator[Etcd
         await store.close()
 
 
-async def keep(cluster: EtcdCluster, number: int, *arguments: str) -> None:
+async def keep(cluster: EtcdCluster, number: int, *arguments: str, reaches_others: bool = True) -> None:
     """Do what the keeper actor of a host does."""
     flags = flags_of([*cluster.nodes[number].plan.command, *arguments])
     kept, rules = read_kept_etcd(flags, directory=Path(), owner=None), read_rules(flags)
-    others = ClusterHosts(kept, cluster.spec(), rules, environ={}, has_cookie=False)
+    others = ClusterHosts(kept, cluster.spec(use_tls=not reaches_others), rules, environ={}, has_cookie=False)
     async with connected(cluster, number) as store:
         care = EtcdCare(store, rules)
         care.members = MemberCare(kept, store, others, restart=pytest.fail, report=lambda _: None)
@@ -61,9 +62,9 @@ async def keep(cluster: EtcdCluster, number: int, *arguments: str) -> None:
 
 
 @asynccontextmanager
-async def kept(cluster: EtcdCluster) -> AsyncIterator[None]:
+async def kept(cluster: EtcdCluster, **options: bool) -> AsyncIterator[None]:
     async with asyncio.timeout(DEADLINE_S), asyncio.TaskGroup() as tasks:
-        keepers = [tasks.create_task(keep(cluster, number)) for number in range(len(cluster.nodes))]
+        keepers = [tasks.create_task(keep(cluster, number, **options)) for number in range(len(cluster.nodes))]
         yield
         for each in keepers:
             each.cancel()
@@ -76,14 +77,18 @@ async def is_taken(store: EtcdMembers, key: str, value: str) -> bool:
     return False
 
 
+async def fill(store: EtcdMembers) -> None:
+    with suppress(StoreFullError):
+        while await store.put("large", VALUE):
+            pass
+
+
 @on_loop
 async def test__full_etcd__is_defragmented_one_member_at_a_time_and_takes_changes_again(tmp_path: Path) -> None:
     with run_etcd(tmp_path, *SMALL, "--logger=zap", "--log-level=info", size=3) as cluster:
         async with connected(cluster) as store:
             await store.put("first", "value")
-            with suppress(StoreFullError):
-                while await store.put("large", VALUE):
-                    pass
+            await fill(store)
             async with kept(cluster):
                 while not await is_taken(store, "large", VALUE):
                     pass
@@ -95,6 +100,31 @@ async def test__full_etcd__is_defragmented_one_member_at_a_time_and_takes_change
         assert len({path for _, path in times}) == 3
         # Each line about a start is followed by that about the end, of the same member.
         assert all(first[1] == second[1] for first, second in list(pairwise(times))[::2])
+
+
+@on_loop
+async def test__member_that_runs_and_does_not_answer__ends_the_round(tmp_path: Path, caplog) -> None:
+    caplog.set_level(logging.INFO, "etcd")
+    with run_etcd(tmp_path, *SMALL, size=3) as cluster:
+        async with connected(cluster) as store:
+            await fill(store)
+            async with kept(cluster, reaches_others=False):
+                while len(asked := ASKED.findall(caplog.text)) < upkeep.FULL_ROUNDS:  # noqa: ASYNC110 - no event
+                    await asyncio.sleep(0.02)
+    assert len(set(asked)) == 1
+    assert "was defragmented" not in caplog.text
+
+
+@on_loop
+async def test__full_etcd_with_a_lost_member__takes_changes_again(tmp_path: Path) -> None:
+    with run_etcd(tmp_path, *SMALL, size=3) as cluster:
+        async with connected(cluster) as store:
+            await fill(store)
+            cluster.nodes[1].kill()
+            async with kept(cluster):
+                while not await is_taken(store, "large", VALUE):
+                    pass
+            assert not (await store.status()).is_full
 
 
 @on_loop

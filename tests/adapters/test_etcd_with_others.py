@@ -18,9 +18,9 @@ from support.etcd import EtcdCluster, program, run_etcd
 from support.waiting import wait_until
 
 from quaestor_actors.adapters.etcd.wal import identity_in
-from quaestor_actors.adapters.keeper.start import CRASHES
 from quaestor_actors.adapters.members.etcd_start import EtcdAccount, StartOptions, build_start
 from quaestor_actors.core.etcd.flags import EtcdListener, EtcdMember, etcd_arguments
+from quaestor_actors.core.etcd.last_run import CRASHES
 
 NEW = "127.0.0.2"
 HASTE = ("--unsafe-no-fsync", "--heartbeat-interval", "50", "--election-timeout", "500")
@@ -216,7 +216,7 @@ def test__etcd_of_another_user__is_prepared_by_root_and_runs_as_that_user() -> N
         (etcd := directory / "etcd").write_text('#!/bin/sh\necho "$(id -u) $(id -G) $HOME"\n')
         etcd.chmod(0o755)
         listener = EtcdListener(host=NEW, address=NEW, port=1)
-        member = EtcdMember(clients=listener, peers=listener, hosts=(NEW,), data_directory=f"{name}/data", token="c")  # noqa: S106
+        member = EtcdMember(clients=listener, peers=listener, hosts=(NEW,), data_directory=f"{name}/data", token="c")  # noqa: S106 - no secret
         options = StartOptions(account=EtcdAccount(user.pw_uid, user.pw_gid, [user.pw_gid]))
         command, environment = build_start([str(etcd), *etcd_arguments(member)], {**os.environ, "HOME": name}, options)
         assert "HOME" not in environment

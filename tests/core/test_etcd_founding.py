@@ -16,7 +16,6 @@ from quaestor_actors.core.etcd.founding import (
     explain_no_majority,
     founding_token,
     from_document,
-    is_odd,
     next_step,
     to_document,
 )
@@ -140,13 +139,6 @@ def test__unfounded_cluster__is_given_up_when_no_majority_can_have_it() -> None:
 def test__report__survives_its_way_as_json() -> None:
     for report in (says(SERVED, members="12"), says(empty("t"))):
         assert from_document(json.loads(json.dumps(to_document(report)))) == report
-
-
-@pytest.mark.parametrize(
-    ("differing", "members", "is_wrong"), [(1, 3, False), (2, 3, True), (1, 2, False), (2, 5, False), (3, 5, True)]
-)
-def test__data_are_wrong__if_most_members_have_others(differing: int, members: int, is_wrong: bool) -> None:  # noqa: FBT001 - by name
-    assert is_odd(differing, members) is is_wrong
 
 
 # Members of etcd

@@ -28,9 +28,10 @@ agents:
 
 @pytest.mark.long
 def test__run__prints_seed_timeline_and_verdict(tmp_path: Path) -> None:
-    ended = chaos(tmp_path, "--minutes", "0.3", "--seed", "1")
+    # The cluster takes longer than this to start, and still gets a fault.
+    ended = chaos(tmp_path, "--minutes", "0.01", "--seed", "1")
     assert ended.code == 0, ended.out + ended.err
-    assert ended.err.startswith("seed 1; repeat it with: quaestor chaos --minutes 0.3 --seed 1\n")
+    assert ended.err.startswith("seed 1; repeat it with: quaestor chaos --minutes 0.01 --seed 1\n")
     assert "recovered after" in ended.err
     assert ended.out.rstrip().endswith("HELD")
     assert ended.verdict["held"]

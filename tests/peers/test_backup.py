@@ -77,7 +77,7 @@ def test__backup__total_loss__restore__the_data_are_back_and_no_number_falls(gro
 
             succeed("restore", file, "--yes")
 
-            wait_until(lambda: stock.copy() == STOCK)  # noqa: B023
+            wait_until(lambda: stock.copy() == STOCK)  # noqa: B023 - called at once
             term = wait_until(lambda: member.term)
             assert (term.token > token, stock.revision > revision, member.read("last")) == (True, True, "monday")
             with pytest.raises(NotLeaderError):
@@ -172,7 +172,7 @@ def test__backup__moves_from_an_external_etcd_to_three_machines_and_to_one(hosts
     succeed("restore", file, "--yes")
 
     for member in members:
-        wait_until(lambda: member.ask("cluster.state('stock').copy()")["answer"] == STOCK)  # noqa: B023
+        wait_until(lambda: member.ask("cluster.state('stock').copy()")["answer"] == STOCK)  # noqa: B023 - called at once
     token = wait_until(lambda: max(member.ask(TERM)["answer"] for member in members))
     assert token > read_backup(file).highest
     succeed("backup", file)

@@ -107,7 +107,7 @@ class World:
                 await self._travel()
                 if self.random.random() < 0.3 and batch.events:
                     # A watch that catches up gets several revisions at once.
-                    batch = await self._with_later_changes(batch, batches)  # noqa: PLW2901
+                    batch = await self._with_later_changes(batch, batches)  # noqa: PLW2901 - it is extended
                 yield batch
 
     async def _with_later_changes(self, batch: WatchBatch, batches: AsyncGenerator[WatchBatch, None]) -> WatchBatch:
@@ -137,7 +137,7 @@ class World:
         revision = (await self.store.range(PREFIX)).revision
         feed = Copy("stock", unsafe=True) if self.random.random() < 0.5 else Log("stock", revision)
         self.members.append(Member(len(self.members), feed))
-        self.daemon.follow(self.members[-1], "shop", {**feed.fields, "id": 1})  # type: ignore[arg-type]
+        self.daemon.follow(self.members[-1], "shop", {**feed.fields, "id": 1})
 
     async def hang(self) -> None:
         if self.members:
@@ -197,7 +197,7 @@ def test__changes_that_begin_at_a_compaction__count_as_lost_because_etcd_may_dro
         member = Member(0, Log("stock", await world.store.put(PREFIX + "fig", "1")))
         await world.store.delete(PREFIX + "fig")
         await world.compact()
-        world.daemon.follow(member, "shop", {**member.feed.fields, "id": 1})  # type: ignore[arg-type]
+        world.daemon.follow(member, "shop", {**member.feed.fields, "id": 1})
         await asyncio.sleep(1)
         with pytest.raises(ChangesLostError):
             member.feed.outcome()

@@ -20,7 +20,9 @@ if TYPE_CHECKING:
 STEP_S: Final = 0.01
 """The pause between two compactions, in which etcd deletes the changes."""
 TROUBLE_PAUSE_S: Final = 1.0
-"""The least pause between two checks of the members, and the pause between all checks while etcd does not serve."""
+"""The pause between two checks while etcd does not serve."""
+MEMBERS_PAUSE_S: Final = 0.5
+"""The least pause between two checks of the members."""
 
 
 class EtcdCare:
@@ -92,8 +94,9 @@ class EtcdCare:
         if (members := self.members) is not None:
             for host in members.kept.others:
                 rooms.append(await members.others.defragment(host, is_quiet=is_quiet))
-                # It may still be at work, or be lost. A second member that pauses would stop etcd.
-                if rooms[-1] is None and is_quiet and not status.is_full:
+                if rooms[-1] is None and not upkeep.may_skip_member(
+                    status, is_quiet=is_quiet, is_running=await members.is_running(host)
+                ):
                     return
         rooms.append(await defragment(self._store, self._rules, is_quiet=is_quiet))
         if status.is_full and False not in rooms:
@@ -106,7 +109,7 @@ class EtcdCare:
             if self.members is not None:
                 with self._logging_errors("check the members of"):
                     await self.members.check(self._status)
-            await asyncio.sleep(TROUBLE_PAUSE_S / 2)
+            await asyncio.sleep(MEMBERS_PAUSE_S)
 
     async def _keep_log_small(self) -> None:
         while await self._needs_flush.wait():

@@ -12,8 +12,14 @@ from typing import TYPE_CHECKING, Final
 from quaestor_actors.adapters.keeper.hosts import KeptEtcd, OtherHosts, ask_hosts, is_serving
 from quaestor_actors.adapters.keeper.peer_port import KnownCluster, ask_digest, ask_members
 from quaestor_actors.core.etcd.damage import Duty, duty
-from quaestor_actors.core.etcd.founding import HostReport, Silence, Standing, Step, explain_no_majority, next_step
-from quaestor_actors.core.etcd.membership import ListedMember, is_next_to_secure, is_unneeded, needs_plain_port
+from quaestor_actors.core.etcd.founding import Host, HostReport, Silence, Standing, Step, explain_no_majority, next_step
+from quaestor_actors.core.etcd.membership import (
+    ListedMember,
+    find_unnamed,
+    is_next_to_secure,
+    is_unneeded,
+    needs_plain_port,
+)
 from quaestor_actors.core.etcd.upkeep import EtcdStatus
 
 if TYPE_CHECKING:
@@ -70,6 +76,10 @@ class MemberCare:
         if status.member_id != self._member_id:
             self._member_id = self.kept.files.state().member_id
         return status.member_id == self._member_id
+
+    async def is_running(self, host: Host) -> bool:
+        """Return whether the etcd of another host runs. It tells its members even while it defragments its file."""
+        return isinstance(await ask_members(host.url, self.kept.tls), KnownCluster)
 
     async def check(self, status: EtcdStatus | None) -> None:
         """Do what is due; `status` is that of this host's etcd, or None if it does not answer."""
@@ -149,8 +159,7 @@ class MemberCare:
             self._log.info("the others now reach this host's etcd at %s", kept.this.url)
         # The list of such a member may be newer than that of this host.
         stay = {own.member_id, *await self.others.announce(own, members)}
-        urls = [host.url for host in kept.hosts]
-        unnamed = next((m for m in members if m.name and m.member_id not in stay and not m.is_at(*urls)), None)
+        unnamed = find_unnamed(members, [host.url for host in kept.hosts], stay)
         if unnamed is not None:
             await self._remove_if_unneeded(unnamed)
         return unnamed is None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import sys
 from collections.abc import Iterable
 from dataclasses import replace
@@ -13,27 +12,13 @@ from typing import Final, NamedTuple
 from quaestor_actors.adapters.keeper.hosts import Admitted, KeptEtcd, OtherHosts, ask_hosts
 from quaestor_actors.adapters.keeper.peer_port import ask_version
 from quaestor_actors.core.etcd.faults import Version
-from quaestor_actors.core.etcd.founding import HostReport, Step, founding_token, is_odd, next_step
+from quaestor_actors.core.etcd.founding import HostReport, Step, founding_token, next_step
+from quaestor_actors.core.etcd.last_run import parse_last_run
 from quaestor_actors.core.etcd.membership import CannotJoinError
 from quaestor_actors.errors import OperationError
 
 PAUSE_S: Final = 0.2
 STARTS: Final = "starts etcd"
-INCONSISTENT: Final = "found data inconsistency with peers"
-DIFFERENT: Final = re.compile(r'"found different hash values from remote peer".*"remote-peer-id":"(\w+)"')
-"""etcd ends with the first words if its data differ from those of any other member, whichever of them is damaged. The
-second ones name each such member (`server/etcdserver/corrupt.go`)."""
-DAMAGED: Final = re.compile(
-    r'(?:^panic: |"level":"(?:fatal|panic)").*(?:tocommit\(\d+\) is out of range|crc mismatch|cannot be repaired'
-    r"|max entry size limit|snapshot not found|failed to recover v3 backend|invalid database|checksum error)",
-    re.MULTILINE,
-)
-"""etcd ends with these words if its files are damaged, or older than what it has confirmed, as from a disk's backup."""
-CRASHED: Final = re.compile(
-    r"^(?:panic|fatal error): (?!.*(?:out of memory|no space left|too many open))", re.MULTILINE
-)
-"""Go's words for any crash. Other damage shows only in this way, but so does a bug. So it counts if it repeats."""
-CRASHES: Final = 3
 LAST_BYTES: Final = 500_000
 _OUTPUT: Final = Path("/proc/self/fd/2")
 
@@ -56,12 +41,10 @@ async def prepare_start(kept: KeptEtcd, others: OtherHosts) -> Start:
         OperationError: the data cannot be used, and no other host has it.
         OSError: the data directory cannot be written.
     """
-    output = _read_last_output()
-    differing = set(DIFFERENT.findall(output)) if INCONSISTENT in output else set()
-    crashes = kept.files.count_crashes(has_crashed=bool(CRASHED.search(output)))
-    is_damaged = bool(DAMAGED.search(output)) or crashes >= CRASHES
+    last = parse_last_run(_read_last_output())
+    is_damaged = last.is_damaged(kept.files.count_crashes(has_crashed=last.has_crashed))
     # The data is moved aside only while the others serve without it.
-    is_void = is_damaged or kept.files.is_damaged or is_odd(len(differing), len(kept.hosts))
+    is_void = is_damaged or kept.files.is_damaged or last.is_outvoted(len(kept.hosts))
     if kept.files.has_database_alone:
         if not kept.others:
             # etcd would serve reads, and skip every write.
@@ -74,7 +57,7 @@ async def prepare_start(kept: KeptEtcd, others: OtherHosts) -> Start:
         kept.files.waits = f"etcd crashes at its start, probably because its data is damaged; {_advise_restore(kept)}"
     say(STARTS)
     # If the data of another member are the odd ones, a check would have this etcd end again.
-    return start._replace(checks=bool(kept.others) and not differing)
+    return start._replace(checks=bool(kept.others) and not last.differing)
 
 
 def _advise_restore(kept: KeptEtcd) -> str:

@@ -159,11 +159,6 @@ def compute_member_id(url: str, token: str) -> str:
     return f"{int.from_bytes(hashlib.sha1(f'{url}{token}'.encode(), usedforsecurity=False).digest()[:8]):x}"
 
 
-def is_odd(differing: int, members: int) -> bool:
-    """Return whether the data of this host are the wrong ones: those of most members differ from them."""
-    return 2 * differing > members
-
-
 def next_step(
     address: str, own: DiskState, hosts: frozenset[str], reports: Mapping[str, HostReport | Silence]
 ) -> NextStep:

@@ -81,6 +81,11 @@ def admission(
     return Admission(adds=True)
 
 
+def find_unnamed(members: Iterable[ListedMember], urls: Collection[str], stay: Collection[str]) -> ListedMember | None:
+    """Return a member that has run, is at none of the hosts' URLs, and is not among those that stay."""
+    return next((each for each in members if each.name and each.member_id not in stay and not each.is_at(*urls)), None)
+
+
 def is_unneeded(member: ListedMember, hosts: frozenset[str], reports: Mapping[str, HostReport | Silence]) -> bool:
     """Return whether a member is to be removed, because its host is not named any more.
 

@@ -180,6 +180,14 @@ def needs_defragmentation(status: EtcdStatus, rules: UpkeepRules, *, is_quiet: b
     return is_quiet and free > max(status.used_bytes, 2 * HISTORY_BYTES)
 
 
+def may_skip_member(status: EtcdStatus, *, is_quiet: bool, is_running: bool) -> bool:
+    """Return whether the next member may defragment its file, although one has not said that it is done.
+
+    One that runs may still be at work. If it is lost, a second one that pauses stops etcd: so would a full file.
+    """
+    return not is_running and (status.is_full or not is_quiet)
+
+
 def has_room(status: EtcdStatus, rules: UpkeepRules) -> bool:
     """Return whether a server can take changes for a while. etcd compares the quota with the size of the file."""
     return status.size_bytes < _ROOM * rules.quota_bytes
