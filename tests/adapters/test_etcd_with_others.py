@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import mmap
 import os
 import pwd
 import shutil
@@ -143,7 +144,8 @@ def damage_log(new: Newcomer, _cluster: EtcdCluster) -> None:
 
 
 def cut_database(new: Newcomer, _cluster: EtcdCluster) -> None:
-    os.truncate(new.data / "member" / "snap" / "db", 9000)
+    # Its first two pages only point to others. With a part of the third, etcd may start, and rebuild the rest.
+    os.truncate(new.data / "member" / "snap" / "db", 2 * mmap.PAGESIZE)
 
 
 def copy_other_disk(new: Newcomer, cluster: EtcdCluster) -> None:

@@ -39,7 +39,14 @@ expect.set_options(timeout=PATIENCE_S * 1000)
 @contextmanager
 def chromium(*switches: str) -> Iterator[Browser]:
     """Yield the browser; skip the test where there is none. QUAESTOR_CHROMIUM may name its program."""
-    names = (os.environ.get("QUAESTOR_CHROMIUM", ""), "chromium", "chromium-browser", "google-chrome")
+    # The shell has the same engine. The whole browser also builds a window for each page, which takes seconds.
+    names = (
+        os.environ.get("QUAESTOR_CHROMIUM", ""),
+        "chromium-headless-shell",
+        "chromium",
+        "chromium-browser",
+        "google-chrome",
+    )
     program = next(filter(None, map(shutil.which, names)), None)
     if program is None:
         pytest.skip("Chromium is not installed; .ci/run installs it")

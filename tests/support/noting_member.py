@@ -1,7 +1,7 @@
 """A gRPC service that notes when each call arrives: `noting_member.py SERVICE PORT FOLDER [VERSION]`.
 
-It appends to `FOLDER/PORT`: seconds of the monotonic clock, one line for each call of `/SERVICE/Call`. Calls that it
-refuses because it is ending are there, too.
+It appends a line to `FOLDER/PORT` for each call of `/SERVICE/Call`: when it began, as its metadata `began` says, and
+when it arrived, in seconds of the monotonic clock. Calls that it refuses because it is ending are there, too.
 """
 
 from __future__ import annotations
@@ -51,7 +51,8 @@ def _note_calls(server: WorkerServer, path: str, file: Path) -> None:
         details: grpc.HandlerCallDetails,
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         if details.method == path:
-            os.write(notes, f"{time.monotonic()}\n".encode())
+            began = dict(details.invocation_metadata).get("began", 0)
+            os.write(notes, f"{began} {time.monotonic()}\n".encode())
         return intercept(continuation, details)
 
     first.intercept_service = noting  # type: ignore[method-assign]

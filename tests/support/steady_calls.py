@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 import time
+from bisect import bisect
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -23,8 +24,9 @@ SERVICE = "Noting"
 MEMBERS = 3
 THREADS = 4
 NEWS_S = 0.02
-"""Calls may arrive at a member until so long after it was withheld, and after as many answers of the balancer:"""
+"""Calls to a member may begin until so long after it was withheld."""
 ROUND_TRIPS = 3
+"""On a busy machine, news takes longer. So do as many answers of the balancer, and as many calls of each thread."""
 END_S = 60.0
 
 
@@ -35,7 +37,7 @@ class Steady:
     calls: int = 0
     failures: list[tuple[float, float, str]] = field(default_factory=list)
     late: dict[int, list[float]] = field(default_factory=dict)
-    """By port: how long after the member was withheld calls arrived, in seconds."""
+    """By port: how long after the member was withheld calls to it began, in seconds."""
 
 
 def configure(cluster: Cluster, *, version: str = "1", store_port: int | None = None, frontends: int = 1) -> None:
@@ -80,9 +82,11 @@ def steady_calls(cluster: Cluster) -> Iterator[Steady]:
         finally:
             result = json.loads(client.communicate(timeout=END_S)[0])
             found.calls, found.failures = result["calls"], result["failures"]
+    calls = {int(file.name): _arrivals(cluster, int(file.name)) for file in _folder(cluster).iterdir()}
+    starts = sorted(began for each in calls.values() for began, _ in each)
     for port, since, until in _withheld(answers):
-        late = [at - since for at in _arrivals(cluster, port) if since + NEWS_S < at < until]
-        if late:
+        known_at = max([since + NEWS_S, *starts[bisect(starts, since) :][: THREADS * ROUND_TRIPS]])
+        if late := [began - since for began, at in calls[port] if known_at < began and at < until]:
             found.late.setdefault(port, []).extend(late)
 
 
@@ -95,10 +99,10 @@ def _folder(cluster: Cluster) -> Path:
     return cluster.directory / "arrivals"
 
 
-def _arrivals(cluster: Cluster, port: int) -> list[float]:
-    """Return when calls arrived at a port."""
-    file = _folder(cluster) / str(port)
-    return [float(line) for line in file.read_text().splitlines()] if file.exists() else []
+def _arrivals(cluster: Cluster, port: int) -> list[tuple[float, float]]:
+    """Return when each call to a port began, and when it arrived."""
+    lines = (_folder(cluster) / str(port)).read_text().splitlines()
+    return [(float(began), float(at)) for began, at in map(str.split, lines)]
 
 
 def _expect_calls(cluster: Cluster) -> None:
@@ -107,7 +111,7 @@ def _expect_calls(cluster: Cluster) -> None:
     ports = [each["port"] for each in members if each["state"] == "serving"]
     now = time.monotonic()
     for port in ports:
-        wait_until(lambda port=port: any(at > now for at in _arrivals(cluster, port)), what=f"calls at {port}")
+        wait_until(lambda port=port: any(at > now for _, at in _arrivals(cluster, port)), what=f"calls at {port}")
 
 
 class _Answer(NamedTuple):
@@ -145,7 +149,6 @@ def _withheld(answers: Sequence[_Answer]) -> Iterator[tuple[int, float, float]]:
     for number, (before, after) in enumerate(pairwise(answers), start=1):
         for port in before.ports - after.ports:
             later = answers[number:]
-            # On a busy machine, news and calls take longer, and so do these answers.
             since = later[min(ROUND_TRIPS, len(later) - 1)].at
             until = next((last.asked_at for last, each in pairwise(later) if port in each.ports), later[-1].asked_at)
             yield port, since, until

@@ -2,7 +2,7 @@
 
 It prints a line when all threads have had a response. When its input ends, it ends the calls, and prints how many there
 were, and which failed: `{"calls": 2000, "failures": [[began, ended, text], ...]}`. The times are seconds of the
-monotonic clock.
+monotonic clock. Each call has the time at which it began in the metadata `began`.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def main() -> None:
                 count += 1
                 began = time.monotonic()
                 try:
-                    call(b"", timeout=TIMEOUT_S)
+                    call(b"", timeout=TIMEOUT_S, metadata=(("began", str(began)),))
                 except grpc.RpcError as error:
                     failures.append((began, time.monotonic(), f"{error.code().name}: {error.details()}"))
             return count
