@@ -6,6 +6,7 @@ import re
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import cache
 from itertools import product
 from pathlib import Path
 from types import MappingProxyType
@@ -102,6 +103,7 @@ def normal(member: Member) -> Member:
     )
 
 
+@cache
 def facts(incarnation: int) -> list[Fact]:
     return [
         StartRequested(),
@@ -129,9 +131,9 @@ def next_members(member: Member) -> Iterator[Member]:
             # After a long time of serving, failures are forgiven, and the states that follow from them would not
             # appear.
             now = LATE if isinstance(fact, DeadlinePassed) else 0.0
-            yield normal(lifecycle.decide(member, fact, now, rules, 0.5)[0])
+            yield lifecycle.decide(member, fact, now, rules, 0.5)[0]
         for alive in (False, True):
-            yield normal(lifecycle.resume(member, alive=alive, now=0.0, rules=rules, draw=0.5)[0])
+            yield lifecycle.resume(member, alive=alive, now=0.0, rules=rules, draw=0.5)[0]
 
 
 def member_edges() -> Edges:
@@ -139,7 +141,7 @@ def member_edges() -> Edges:
     seen, queue, edges = {first}, deque([first]), {("[*]", first.state.value)}
     while queue:
         member = queue.popleft()
-        for after in next_members(member):
+        for after in map(normal, {each for each in next_members(member) if each is not member}):
             edges.add((member.state.value, after.state.value))
             if after not in seen:
                 seen.add(after)
