@@ -18,11 +18,13 @@ from quaestor_actors.adapters.keeper.cluster_etcd import read_kept_etcd, read_ru
 from quaestor_actors.adapters.keeper.cluster_hosts import ClusterHosts
 from quaestor_actors.adapters.keeper.hosts import KeptEtcd
 from quaestor_actors.adapters.keeper.program import execute_etcd
-from quaestor_actors.adapters.keeper.start import Start, prepare_start
+from quaestor_actors.adapters.keeper.start import CheckVersion, Start, prepare_start
 from quaestor_actors.adapters.members.etcd_start import StartOptions, take_options
 from quaestor_actors.adapters.records import store_file
 from quaestor_actors.adapters.records.runtime_directory import COOKIE_COPY_NAME
+from quaestor_actors.core.etcd.choice import EtcdProgram
 from quaestor_actors.core.etcd.exposure import parse_url
+from quaestor_actors.core.etcd.faults import Version
 from quaestor_actors.core.etcd.flags import (
     chooses_own_start,
     flag_of,
@@ -51,20 +53,23 @@ def main(program: str, arguments: list[str]) -> None:
     kept = read_kept_etcd(flags, directory=Path.cwd(), owner=None if owner is None else (owner.uid, owner.gid))
     kept.files.prepare()
     spec = _prepare_client(kept, flags, options)
-    start = Start((), checks=False) if chooses_own_start(arguments) else asyncio.run(_prepare(kept, flags, spec))
+
+    def choose(joins: Version) -> EtcdProgram:
+        named = None if options.is_program_found else program
+        search_path = os.environ.get("PATH", os.defpath)
+        return choose_etcd(kept.files.etcd, search_path=search_path, named=named, joins=joins, log=kept.files.own_log)
+
+    start = Start((), checks=False)
+    if not chooses_own_start(arguments):
+        # To choose runs programs, and writes into the data directory. Only etcd's own user may do that.
+        start = asyncio.run(_prepare(kept, flags, spec, choose if owner is None else lambda _: None))
     if kept.files.has_plain_port:
         arguments.append(f"--listen-peer-urls={flags['listen-peer-urls'].replace('https:', 'http:')}")
     if owner is not None:
         os.environ.update(options.variables)
         os.setresgid(owner.gid, owner.gid, owner.gid)
         os.setresuid(owner.uid, owner.uid, owner.uid)
-    chosen = choose_etcd(
-        kept.files.etcd,
-        search_path=os.environ.get("PATH", os.defpath),
-        named=None if options.is_program_found else program,
-        joins=start.joins,
-        log=kept.files.own_log,
-    )
+    chosen = choose(start.joins)
     # The configuration has those for `program`, which need not be the chosen one.
     command = [*without_careful_arguments(arguments), *start.arguments]
     execute_etcd(chosen.path, chosen.version, command, os.environ, checks=start.checks, is_attended=False)
@@ -84,7 +89,7 @@ def _prepare_client(kept: KeptEtcd, flags: Mapping[str, str], options: StartOpti
     return cluster.stores[0]
 
 
-async def _prepare(kept: KeptEtcd, flags: Mapping[str, str], spec: StoreSpec) -> Start:
+async def _prepare(kept: KeptEtcd, flags: Mapping[str, str], spec: StoreSpec, check_version: CheckVersion) -> Start:
     url = parse_url(flags["listen-peer-urls"].partition(",")[0])
     if kept.others and url is not None:
         from quaestor_actors.adapters.keeper.waiting_port import answer_at  # noqa: PLC0415 - as above
@@ -92,7 +97,7 @@ async def _prepare(kept: KeptEtcd, flags: Mapping[str, str], spec: StoreSpec) ->
         answer_at(url, kept)
     others = ClusterHosts(kept, spec, read_rules(flags), environ=os.environ, has_cookie=has_cookie_tls(flags))
     try:
-        return await prepare_start(kept, others)
+        return await prepare_start(kept, others, check_version=check_version)
     finally:
         await others.close()
 

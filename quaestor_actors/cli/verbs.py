@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import gc
 import importlib
 import inspect
@@ -114,8 +115,8 @@ def imported(name: str) -> ModuleType:
 
 
 @contextlib.contextmanager
-def _until_reader_leaves() -> Iterator[None]:
-    """End with success when the reader of the output has gone, as `head` does; click would report a failure."""
+def _handling_output_errors() -> Iterator[None]:
+    """End with success when the reader of the output has gone, as `head` does; report an output that is full."""
     try:
         yield
     except BrokenPipeError as error:
@@ -128,6 +129,11 @@ def _until_reader_leaves() -> Iterator[None]:
         if not any(events & select.POLLERR for _, events in poll.poll(0)):
             raise OperationError("the other side closed a connection in the middle of a message") from error
         raise click.exceptions.Exit(ExitCode.OK) from error
+    except OSError as error:
+        # Commands report errors of their own files themselves.
+        if error.errno not in {errno.ENOSPC, errno.EDQUOT} or error.filename is not None:
+            raise
+        raise OperationError(f"a write has failed, probably that of the output: {error.strerror}") from error
 
 
 def with_example_last(command: click.Command) -> click.Command:
@@ -163,12 +169,12 @@ class LazyGroup(click.Group):
 
     def make_context(self, *arguments: Any, **others: Any) -> click.Context:
         """Read the command line, which may print help."""
-        with _until_reader_leaves():
+        with _handling_output_errors():
             return super().make_context(*arguments, **others)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the verb."""
-        with _until_reader_leaves():
+        with _handling_output_errors():
             return super().invoke(ctx)
 
     def resolve_command(

@@ -56,9 +56,16 @@ def version_of(program: str) -> tuple[int, ...]:
             return tuple(map(int, known.groups()))
     try:
         answer = subprocess.run(
-            [program, "--version"], capture_output=True, text=True, timeout=VERSION_TIMEOUT_S, check=False
+            [program, "--version"],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            timeout=VERSION_TIMEOUT_S,
+            check=False,
         ).stdout
-    except (OSError, subprocess.TimeoutExpired):
+    except subprocess.TimeoutExpired as error:
+        # A script may have left a child, which keeps the output open.
+        answer = error.stdout or b""
+    except OSError:
         return ()
-    found = re.search(r"Version: (\d+)\.(\d+)\.(\d+)", answer)
+    found = re.search(rb"Version: (\d+)\.(\d+)\.(\d+)", answer)
     return () if found is None else tuple(map(int, found.groups()))

@@ -7,6 +7,7 @@ later starts `python -m quaestor_actors.peers.etcd_process PARENT PROGRAM`.
 from __future__ import annotations
 
 import fcntl
+import json
 import os
 import subprocess
 import sys
@@ -14,7 +15,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
-from quaestor_actors.adapters.etcd.first_start import undo_unfinished_start
+from quaestor_actors.adapters.etcd.first_start import LOST_LOG, has_lost_log, undo_unfinished_start
 from quaestor_actors.adapters.keeper.program import execute_etcd
 from quaestor_actors.core.etcd.flags import PREFIX
 from quaestor_actors.files import running_code
@@ -93,7 +94,13 @@ def running_etcd(name: str) -> int | None:
 def _become_etcd(parent: int, program: str) -> None:
     """Replace this process by the etcd for groups on this machine alone."""
     begin(parent, ALONE_NAME)
-    undo_unfinished_start(Path(ALONE_NAME))
+    data = Path(ALONE_NAME).absolute()
+    undo_unfinished_start(data)
+    if has_lost_log(data):
+        remedy = f"move {data / 'member'} away, and run `quaestor restore` with a backup"
+        # The daemon reports the last error in etcd's log.
+        os.write(2, json.dumps({"level": "fatal", "msg": f"{LOST_LOG}; {remedy}"}).encode() + b"\n")
+        os._exit(1)
     # There is nobody to compare its data with.
     become(program, ARGUMENTS, checks=False)
 

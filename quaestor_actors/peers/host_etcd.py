@@ -11,6 +11,7 @@ import json
 import logging
 import os
 import sys
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,6 +22,7 @@ from quaestor_actors.adapters.keeper.start import Start, prepare_start
 from quaestor_actors.adapters.machine.parent_process import await_parent
 from quaestor_actors.adapters.records.cookie_file import read_cookie
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
+from quaestor_actors.core.etcd.faults import Version
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.peers.hosts import etcd_port
 from quaestor_actors.errors import OperationError
@@ -62,15 +64,19 @@ def main(parent: int, program: str, plan: HostPlan) -> None:
         write_atomically(kept.files.directory / f"{name}.pem", text)
     start = asyncio.run(_prepare(kept, plan, identity))
     if start.joins:
-        program = choose_etcd(kept.files.etcd, search_path=os.environ.get("PATH", os.defpath), joins=start.joins).path
+        program = _choose_program(kept, start.joins)
     become(program, (*_arguments(plan, kept), *start.arguments), checks=start.checks)
+
+
+def _choose_program(kept: KeptEtcd, joins: Version) -> str:
+    return choose_etcd(kept.files.etcd, search_path=os.environ.get("PATH", os.defpath), joins=joins).path
 
 
 async def _prepare(kept: KeptEtcd, plan: HostPlan, identity: Identity) -> Start:
     link = Link(LinkPlan(plan.host, 0, plan.cookie_file), {})
     link.identify(identity)
     try:
-        return await prepare_start(kept, LinkedHosts(link, kept.this))
+        return await prepare_start(kept, LinkedHosts(link, kept.this), check_version=partial(_choose_program, kept))
     finally:
         await link.close()
 

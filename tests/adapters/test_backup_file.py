@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import os
 import resource
 from dataclasses import replace
@@ -54,6 +55,7 @@ def test__any_cut_changed_byte_or_missing_line__is_refused():
         (os.mkfifo, "is no regular file"),
         (Path.touch, "is no backup of quaestor"),
         (lambda file: file.write_bytes(b"\0\xff" * 100), "is no backup of quaestor"),
+        (lambda file: file.write_bytes(gzip.compress(SAMPLE)), "is compressed, and `gzip -d` unpacks it"),
         (lambda file: file.write_bytes(SAMPLE[:200]), "is cut off in line 3"),
         (lambda file: file.write_bytes(SAMPLE.replace(b"[5]", b"[6]")), "is damaged: it does not match its checksum"),
         (
@@ -111,6 +113,10 @@ def test__write__over_a_pipe__is_refused_even_with_force(tmp_path: Path):
     os.mkfifo(tmp_path / "pipe")
     with pytest.raises(ConflictError, match="no regular file"):
         write_backup(tmp_path / "pipe", BACKUP, is_forced=True)
+    # A shell passes such a name for `>(gzip)`.
+    reader, writer = os.pipe()
+    with os.fdopen(reader), os.fdopen(writer, "w"), pytest.raises(ConflictError, match="no regular file"):
+        write_backup(Path(f"/dev/fd/{writer}"), BACKUP, is_forced=True)
 
 
 def test__write__without_room__keeps_the_previous_backup(tmp_path: Path):

@@ -6,6 +6,7 @@ import asyncio
 import json
 import logging
 import re
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from datetime import datetime
@@ -17,6 +18,7 @@ from support.etcd import EtcdCluster, run_etcd
 from support.stores import DEADLINE_S, on_loop
 
 from quaestor_actors.adapters.etcd.members import EtcdMembers
+from quaestor_actors.adapters.keeper import member_care
 from quaestor_actors.adapters.keeper.care import EtcdCare
 from quaestor_actors.adapters.keeper.cluster_etcd import read_kept_etcd, read_rules
 from quaestor_actors.adapters.keeper.cluster_hosts import ClusterHosts
@@ -125,6 +127,23 @@ async def test__full_etcd_with_a_lost_member__takes_changes_again(tmp_path: Path
                 while not await is_taken(store, "large", VALUE):
                     pass
             assert not (await store.status()).is_full
+
+
+@on_loop
+async def test__member_without_a_host_that_never_starts__is_removed_after_a_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(member_care, "MEMBERS_S", 0.0)
+    monkeypatch.setattr(member_care, "UNSTARTED_S", 1.0)
+    with run_etcd(tmp_path, "--strict-reconfig-check=false", size=2) as cluster:
+        async with connected(cluster) as store:
+            await store.add("http://127.0.0.9:1")
+            began = time.monotonic()
+            async with kept(cluster):
+                while len(await store.members()) == 3:  # noqa: ASYNC110 - no event
+                    await asyncio.sleep(0.05)
+            assert time.monotonic() - began >= member_care.UNSTARTED_S
+            assert all(each.name for each in await store.members())
 
 
 @on_loop

@@ -11,6 +11,7 @@ from support.waiting import wait_until
 
 from quaestor_actors.adapters.etcd.database import is_database_blank
 from quaestor_actors.adapters.etcd.first_start import undo_unfinished_start
+from quaestor_actors.adapters.keeper.data import EtcdFiles
 
 
 def cut_log(data: Path) -> None:
@@ -53,3 +54,15 @@ def test__only_blank_files_are_removed_and_etcd_then_serves(tmp_path: Path) -> N
         undo_unfinished_start(data)
         node.start()
         node.expect_ready()
+
+
+def test__file_alone__stays_until_etcd_has_served_alone(tmp_path: Path) -> None:
+    files = EtcdFiles(tmp_path, data=tmp_path / "member", etcd=tmp_path)
+    files.note_start(is_alone=False)
+    files.alone.touch()
+    files.note_serving()
+    assert (files.alone.exists(), files.has_started_alone) == (True, False)
+    files.note_start(is_alone=True)
+    assert (files.alone.exists(), files.has_started_alone) == (True, True)
+    files.note_serving()
+    assert not files.alone.exists()

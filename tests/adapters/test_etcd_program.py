@@ -43,6 +43,13 @@ def test__the_machines_own_etcd_comes_first_within_the_minor_version_of_the_data
     assert choose_etcd(tmp_path / "data", search_path=install_all(tmp_path, installed), joins=data).version == chosen
 
 
+@pytest.mark.parametrize("line", ["echo etcd Version: 3.4.23 >&2", "printf 'Gr\\374n\\netcd Version: 3.4.23\\n'"])
+def test__a_wrapper__tells_its_version_in_either_stream_and_any_encoding(tmp_path: Path, line: str) -> None:
+    wrapper = Path(install(tmp_path, ""))
+    wrapper.write_text(f"#!/bin/sh\n{line}\n")
+    assert version_of(str(wrapper)) == (3, 4, 23)
+
+
 def test__scripts_that_lead_to_the_package_are_not_the_machines_own(tmp_path: Path) -> None:
     search_path = f"{Path(sys.executable).parent}:{install_all(tmp_path, '3.5.1')}"
     assert choose_etcd(tmp_path / "data", search_path=search_path).is_packaged

@@ -16,6 +16,7 @@ from urllib.request import urlopen
 
 import pytest
 from support.etcd import EtcdCluster, program, run_etcd
+from support.etcd_programs import install, needs_packaged_etcd
 from support.waiting import wait_until
 
 from quaestor_actors.adapters.etcd.wal import identity_in
@@ -108,6 +109,19 @@ def test__added_member__joins_and_later_starts_with_its_data(cluster: EtcdCluste
     assert identity_in(new.data / "member" / "wal") == identity
 
 
+@needs_packaged_etcd
+def test__host_whose_etcd_is_too_new__waits_and_leaves_the_members_as_they_are(
+    cluster: EtcdCluster, tmp_path: Path
+) -> None:
+    new = Newcomer(cluster, tmp_path)
+    add(cluster, new)
+    before = cluster.ctl("member", "list")
+    new.command[0] = install(tmp_path / "bin", "3.7.0")
+    with new.run():
+        new.expect("the data of the other hosts is of etcd 3.5")
+    assert cluster.ctl("member", "list") == before
+
+
 def test__host_that_the_others_do_not_name__waits_and_says_so(cluster: EtcdCluster, tmp_path: Path) -> None:
     new = Newcomer(cluster, tmp_path)
     with new.run():
@@ -171,11 +185,18 @@ def test__member_with_damaged_or_copied_data__joins_as_a_new_one(cluster: EtcdCl
             wait_until(lambda: has_joined(cluster), 20, "the new member")
 
 
-def test__only_member_without_its_log__does_not_start_and_names_the_remedy(tmp_path: Path) -> None:
+@pytest.mark.parametrize("keeps_directory", [False, True])
+def test__only_member_without_its_log__does_not_start_and_names_the_remedy(
+    tmp_path: Path, *, keeps_directory: bool
+) -> None:
     with run_etcd(tmp_path, "--backend-batch-limit=1") as cluster:
         cluster.ctl("put", "key", "value")
     (node,) = cluster.nodes
-    shutil.rmtree(node.plan.folder / "data" / "member" / "wal")
+    log = node.plan.folder / "data" / "member" / "wal"
+    for file in log.glob("*.wal"):
+        file.unlink()
+    if not keeps_directory:
+        shutil.rmtree(log)
     command, environment = build_start(node.plan.command, os.environ, StartOptions())
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=20, check=False)
     assert done.returncode == 1

@@ -22,6 +22,13 @@ def shell(command: str, **environment: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.parametrize("command", ["--version", "schema"])
+def test__output_on_a_full_disk__is_one_line_of_error(command: str) -> None:
+    answer = shell(f'"$Q" {command} > /dev/full')
+    assert (answer.returncode, answer.stderr.count("\n")) == (1, 1), answer.stderr
+    assert "No space left on device" in answer.stderr
+
+
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-"])
 def test__closed_streams__change_no_exit_code(closed: str) -> None:
     answer = shell(f'"$Q" health 127.0.0.1:1 {closed}; echo "$?"; "$Q" schema {closed} | wc -c')

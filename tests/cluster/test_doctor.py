@@ -26,6 +26,7 @@ from support.ports import free_port
 from support.terminal import terminal
 from support.waiting import wait_until
 
+from quaestor_actors.cli.findings.etcd import of_endpoints
 from quaestor_actors.config import load_cluster
 
 TIMEOUT_S = 60.0
@@ -187,6 +188,22 @@ def test__etcd__faulty_version_and_end_are_found(cluster: Cluster, tmp_path: Pat
     lines = shown.written.replace("\r", "").splitlines()
     assert [line.split()[0] for line in lines] == ["\x1b[31merror\x1b[0m:", "where", "remedy"]
     assert all(len(line.replace("\x1b[31m", "").replace("\x1b[0m", "")) <= 100 for line in lines)
+
+
+def test__own_etcd_before_its_first_start__is_no_finding(cluster: Cluster) -> None:
+    etcd = {"port": free_port(), "peerPort": free_port(), "dataDirectory": "data"}
+    document = {"clusterConfig": {"name": cluster.name, "etcd": etcd}, "agents": []}
+    (cluster.directory / "quaestor.cluster.config.yml").write_text(json.dumps(document))
+    assert findings(cluster) == {}
+
+
+def test__member_of_etcd_that_never_started__is_found_with_its_removal(tmp_path: Path) -> None:
+    with run_etcd(tmp_path, "--strict-reconfig-check=false", size=2) as etcd:
+        etcd.ctl("member", "add", "extra", "--peer-urls=http://127.0.0.9:1")
+        *_, found = of_endpoints([etcd.nodes[0].endpoint], None)
+        assert "http://127.0.0.9:1 has never started" in found.what
+        etcd.ctl(*found.remedy.partition("etcdctl ")[2].split())
+        assert "127.0.0.9" not in etcd.ctl("member", "list")
 
 
 @pytest.mark.long

@@ -76,3 +76,4 @@ def test__etcd_without_tls__is_secured_with_its_data_and_goes_on_alone_at_an_ope
     (hosts.data("a1") / "alone").touch()
     hosts.expect_serving(["a1"])
     assert value_at(hosts, "a1") == "value\n"
+    wait_until(lambda: not (hosts.data("a1") / "alone").exists(), what="the keeper to remove the file")

@@ -96,7 +96,7 @@ def test__host_that_has_a_place__asks_also_those_with_another_list() -> None:
         (Silence.LOST, Silence.LOST, "no majority: b:1 and c:1 do not answer, and 1 must come back"),
         (says(empty("t")), Silence.LOST, "no majority: c:1 does not answer, and 1 must come back; b:1 has no data"),
         (Silence.FOREIGN, Silence.LOST, "b:1 has another cookie: all hosts need the same one"),
-        (says(empty("t")), says(empty("u")), "no majority: b:1 and c:1 have no data; if that is for good, continue with the data of this host alone: touch /alone"),  # noqa: E501
+        (says(empty("t")), says(empty("u")), "no majority: b:1 and c:1 have no data; if that is for good, continue on one host only, with its data: touch /alone"),  # noqa: E501
     ],
 )  # fmt: skip
 def test__host_without_a_majority__says_what_it_sees(

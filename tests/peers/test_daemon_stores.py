@@ -194,3 +194,13 @@ def test__a_part_is_not_installed__a_member_hears_how_to_install_it(
     monkeypatch.setenv("PATH", "/nowhere")
     started = groups.start_daemon()
     assert remedy in (started.stderr if started.returncode else groups.join("shop")["reason"])
+
+
+@pytest.mark.long
+def test__own_etcd_has_lost_its_log__the_daemon_says_so(groups: Groups) -> None:
+    assert "answer" in groups.start("shop", "a").ask("cluster.state('stock').write('apples', 1)")
+    groups.end()
+    for file in groups.folder.glob("etcd/member/wal/*.wal"):
+        file.unlink()
+    groups.begin("shop", "b")
+    wait_until(lambda: "its log is gone" in str(groups.show()), what="the reason")

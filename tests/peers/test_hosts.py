@@ -46,7 +46,9 @@ def expect_trouble(host: PeerHost, words: str) -> None:
     wait_until(lambda: words in trouble(host), what=words)
 
 
-def test__first_start__waits_for_the_last_host_and_says_so(hosts: PeerHosts) -> None:
+def test__first_start__waits_for_the_last_host_and_says_so(hosts: PeerHosts, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Nothing between the hosts takes this way.
+    monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:1")
     first, second = (hosts[number].begin(hosts=hosts.addresses) for number in (2, 0))
     for host in (hosts[2], hosts[0]):
         expect_trouble(host, "the first start needs all hosts at once, and 10.77.0.2:7170 does not answer")

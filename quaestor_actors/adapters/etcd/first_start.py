@@ -1,4 +1,4 @@
-"""Removes the files of an etcd that was killed during its first start, before it had stored anything.
+"""Finds the data of an etcd that lacks its log, and removes that of a first start which has stored nothing.
 
 etcd creates its database, then its log, and only then writes the members into the log. It takes any log for data of an
 earlier start. So after a kill in between, it would run without members for good, and never serve.
@@ -10,7 +10,14 @@ import shutil
 from pathlib import Path
 
 from quaestor_actors.adapters.etcd.database import is_database_blank
-from quaestor_actors.adapters.etcd.wal import is_log_blank
+from quaestor_actors.adapters.etcd.wal import has_log, is_log_blank
+
+LOST_LOG = "its log is gone, and only its database is left"
+
+
+def has_lost_log(directory: Path, log: Path | None = None) -> bool:
+    """Return whether only the database is left. etcd would take that for a first start, and skip every write."""
+    return not has_log(log or directory / "member" / "wal") and (directory / "member" / "snap" / "db").exists()
 
 
 def undo_unfinished_start(directory: Path, log: Path | None = None) -> None:

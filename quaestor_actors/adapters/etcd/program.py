@@ -121,6 +121,7 @@ def inspect_data(directory: Path, *, joins: Version = (), log: Path | None = Non
     return EtcdData(
         directory=str(directory.absolute()),
         minor=max(stored, joins[:2]),
+        is_of_others=bool(joins) and not stored,
         consents=frozenset(numbers(each)[:2] for each in consents),
         last_start=last,
     )

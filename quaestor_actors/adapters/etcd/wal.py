@@ -7,6 +7,7 @@ The first two are a checksum and the identity.
 from __future__ import annotations
 
 import mmap
+import os
 import re
 import struct
 from collections.abc import Iterator
@@ -44,6 +45,14 @@ class DataOwner(NamedTuple):
 
     cluster_id: str
     member_id: str
+
+
+def has_log(directory: Path) -> bool:
+    """Return whether a directory has files of a log. One that exists and cannot be read may have them."""
+    try:
+        return any(each.suffix == ".wal" for each in directory.iterdir())
+    except OSError:
+        return os.path.exists(directory)  # noqa: PTH110 - `Path.exists` raises if a directory may not be entered
 
 
 def identity_in(folder: Path) -> DataOwner | None:

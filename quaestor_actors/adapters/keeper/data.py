@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from itertools import count
 from pathlib import Path
 
-from quaestor_actors.adapters.etcd.first_start import undo_unfinished_start
-from quaestor_actors.adapters.etcd.wal import has_had_leader, identity_in
+from quaestor_actors.adapters.etcd.first_start import has_lost_log, undo_unfinished_start
+from quaestor_actors.adapters.etcd.wal import has_had_leader, has_log, identity_in
 from quaestor_actors.adapters.machine.file_access import access_as
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.etcd.flags import STARTED_FILE
@@ -62,20 +62,20 @@ class EtcdFiles:
         with access_as(self._owner):
             for each in (self.directory, self._data):
                 each.mkdir(mode=0o700, parents=True, exist_ok=True)
-            if not self._log.exists() and not self._ticket.exists():
+            if not has_log(self._log) and not self._ticket.exists():
                 write_atomically(self._ticket, os.urandom(TICKET_BYTES).hex(), is_synced=True)
 
     @property
     def has_database_alone(self) -> bool:
         """Whether etcd's database is left without its log. A new member must not begin with it."""
         with access_as(self._owner):
-            return not self._log.exists() and self._database.exists()
+            return has_lost_log(self.etcd, self.own_log)
 
     def state(self) -> DiskState:
         """Return what this host has."""
         founders = json.loads(self._read(self._founders) or "{}")
         with access_as(self._owner):
-            if not os.path.exists(self._log):  # noqa: PTH110 - `Path.exists` raises if a directory may not be entered
+            if not has_log(self._log):
                 return DiskState(standing=Standing.EMPTY, ticket=self._read(self._ticket), founders=founders)
             identity = identity_in(self._log)
             return DiskState(
@@ -135,18 +135,26 @@ class EtcdFiles:
         self._write(self._crashes, marks)
         return len(marks)
 
-    def use_ticket(self) -> None:
-        """Remove the ticket, because there is data: it must not be of use if that is lost."""
-        self._write(self._ticket, "")
-
-    def note_start(self) -> None:
-        """Note that etcd starts now."""
-        with access_as(self._owner):
-            self.alone.unlink(missing_ok=True)
+    def note_start(self, *, is_alone: bool) -> None:
+        """Note that etcd starts now. If it drops the other members, it may be killed before that: `alone` stays."""
+        start = str(os.getpid())
+        self._write(self.alone, start if is_alone else "")
         if self._read(self._plain) == _ENDING:
             self._write(self._plain, "")
         self.waits = ""
-        self._write(self._started, str(os.getpid()))
+        self._write(self._started, start)
+
+    @property
+    def has_started_alone(self) -> bool:
+        """Whether the last start has acted on the file `alone`, which is still there."""
+        return self._read(self.alone) == self.last_start != ""
+
+    def note_serving(self) -> None:
+        """Note that etcd serves. Its ticket must be of no use if the data is lost, and `alone` has had its effect."""
+        self._write(self._ticket, "")
+        if self.has_started_alone:
+            self._write(self.alone, "")
+        self.waits = ""
 
     @property
     def last_start(self) -> str:

@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 MEMBERS_S: Final = 30.0
 """The pause between two checks of members that are as they should be."""
+UNSTARTED_S: Final = 600.0
+"""A member that has never run stays so long without a host: an operator may add it first, and its host later."""
 RESTART_S: Final = 60.0
 """A restart that has not happened after this time is requested again."""
 
@@ -59,6 +61,8 @@ class MemberCare:
         """Those of the other hosts, while etcd runs and does not serve."""
         self._store, self._restart_etcd = store, restart
         self._member_id = ""
+        self._unstarted: dict[str, float] = {}
+        """The members that have never run, each with the time when it was first seen."""
         self._start = ""
         """The start of etcd that the next three fields are about."""
         self._is_compared = False
@@ -90,8 +94,7 @@ class MemberCare:
             return
         self._note("", {})
         if time.monotonic() >= self._members_at:
-            self.kept.files.use_ticket()
-            self.kept.files.waits = ""
+            self.kept.files.note_serving()
             if await self._correct_members(status):
                 self._members_at = time.monotonic() + MEMBERS_S
         if status.is_damaged or not self._is_compared:
@@ -126,7 +129,8 @@ class MemberCare:
         if step is Step.MOVE_ASIDE:
             self._restart("its data belongs to no member of the others")
         elif step is Step.GO_ON_ALONE:
-            self._restart("an operator has declared the data of the other hosts lost")
+            if not kept.files.has_started_alone:
+                self._restart("an operator has declared the data of the other hosts lost")
         elif not self._use_plain_port(next((each for each in members if each.is_at(kept.this.url)), None), members):
             # Hosts that are not secured yet do not answer by TLS.
             is_known = not kept.files.has_plain_port
@@ -157,8 +161,13 @@ class MemberCare:
         if kept.this.url not in own.peer_urls:
             await self._store.move(own.member_id, kept.this.url)
             self._log.info("the others now reach this host's etcd at %s", kept.this.url)
+        now = time.monotonic()
+        self._unstarted = {
+            each.member_id: self._unstarted.get(each.member_id, now) for each in members if not each.name
+        }
+        recent = (each for each, since in self._unstarted.items() if now < since + UNSTARTED_S)
         # The list of such a member may be newer than that of this host.
-        stay = {own.member_id, *await self.others.announce(own, members)}
+        stay = {own.member_id, *recent, *await self.others.announce(own, members)}
         unnamed = find_unnamed(members, [host.url for host in kept.hosts], stay)
         if unnamed is not None:
             await self._remove_if_unneeded(unnamed)
@@ -177,9 +186,12 @@ class MemberCare:
 
     async def _remove_if_unneeded(self, member: ListedMember) -> None:
         """Remove a member whose host is not named any more: else a majority of the previous hosts would be needed."""
-        if is_unneeded(member, self.kept.addresses, await ask_hosts(self.others, (*self.kept.others, member.host))):
+        asked = (*self.kept.others, member.host) if member.name else self.kept.others
+        if is_unneeded(member, self.kept.addresses, await ask_hosts(self.others, asked)):
             await self._store.remove(member.member_id)
-            self._log.warning("%s is not among the hosts any more: its member of etcd was removed", member.name)
+            self._log.warning(
+                "%s is not among the hosts any more: its member of etcd was removed", member.name or member.peer_urls[0]
+            )
 
     async def _compare(self, status: EtcdStatus) -> None:
         """Compare the data with that of other hosts: after each start, and when etcd has found that they differ."""

@@ -19,6 +19,8 @@ CHECKS: Final = {"ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "true", "ETCD_EXPERI
 NEW_CHECKS: Final = {"ETCD_FEATURE_GATES": "InitialCorruptCheck=true", "ETCD_CORRUPT_CHECK_TIME": "1h"}
 """The same from 3.6 on, which does not start if it gets both."""
 NEW_SINCE: Final = (3, 6)
+DIRECT: Final = {"NO_PROXY": "*"}
+"""etcd would connect to the other hosts through the proxy in HTTPS_PROXY, which is meant for the internet."""
 
 
 def execute_etcd(
@@ -50,4 +52,4 @@ def execute_etcd(
     )
     command = [program, *arguments, *careful]
     remove_dead_sockets(command)
-    os.execve(program, command, {**environment, **variables})  # noqa: S606 - it needs no shell
+    os.execve(program, command, {**environment, **variables, **DIRECT})  # noqa: S606 - it needs no shell

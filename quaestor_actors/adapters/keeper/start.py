@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from quaestor_actors.adapters.etcd.first_start import LOST_LOG
 from quaestor_actors.adapters.keeper.hosts import Admitted, KeptEtcd, OtherHosts, ask_hosts
 from quaestor_actors.adapters.keeper.peer_port import ask_version
+from quaestor_actors.core.etcd.choice import NoEtcdError
 from quaestor_actors.core.etcd.faults import Version
 from quaestor_actors.core.etcd.founding import HostReport, Step, founding_token, next_step
 from quaestor_actors.core.etcd.last_run import parse_last_run
@@ -18,9 +20,13 @@ from quaestor_actors.core.etcd.membership import CannotJoinError
 from quaestor_actors.errors import OperationError
 
 PAUSE_S: Final = 0.2
+ALONE: Final = ("--force-new-cluster",)
 STARTS: Final = "starts etcd"
 LAST_BYTES: Final = 500_000
 _OUTPUT: Final = Path("/proc/self/fd/2")
+
+CheckVersion = Callable[[Version], object]
+"""Raises `NoEtcdError` if no etcd of this machine may join a cluster of a version."""
 
 
 class Start(NamedTuple):
@@ -34,8 +40,13 @@ class Start(NamedTuple):
     """Whether it compares its data with that of the others. If they differ at its start, it ends."""
 
 
-async def prepare_start(kept: KeptEtcd, others: OtherHosts) -> Start:
+async def prepare_start(kept: KeptEtcd, others: OtherHosts, *, check_version: CheckVersion) -> Start:
     """Wait until etcd can start, and return how. The output of this process must be that of etcd's previous start.
+
+    Args:
+        kept: the member.
+        others: the way to the other hosts.
+        check_version: is called before this host becomes a member: one that cannot start may cost the majority.
 
     Raises:
         OperationError: the data cannot be used, and no other host has it.
@@ -47,12 +58,11 @@ async def prepare_start(kept: KeptEtcd, others: OtherHosts) -> Start:
     is_void = is_damaged or kept.files.is_damaged or last.is_outvoted(len(kept.hosts))
     if kept.files.has_database_alone:
         if not kept.others:
-            # etcd would serve reads, and skip every write.
-            raise OperationError(f"its log is gone, and only its database is left; {_advise_restore(kept)}")
+            raise OperationError(f"{LOST_LOG}; {_advise_restore(kept)}")
         say(f"starts as a new member, because its log is gone; its previous data is in {kept.files.move_aside()}")
         is_void = False
-    start = await _find_way_in(kept, others, is_void=is_void)
-    kept.files.note_start()
+    start = await _find_way_in(kept, others, check_version, is_void=is_void)
+    kept.files.note_start(is_alone=start.arguments == ALONE)
     if is_damaged and not kept.others:
         kept.files.waits = f"etcd crashes at its start, probably because its data is damaged; {_advise_restore(kept)}"
     say(STARTS)
@@ -64,7 +74,7 @@ def _advise_restore(kept: KeptEtcd) -> str:
     return f"move {kept.files.etcd.absolute() / 'member'} away, start etcd, and run `quaestor restore` with a backup"
 
 
-async def _find_way_in(kept: KeptEtcd, others: OtherHosts, *, is_void: bool) -> Start:
+async def _find_way_in(kept: KeptEtcd, others: OtherHosts, check_version: CheckVersion, *, is_void: bool) -> Start:
     files = kept.files
     while True:
         # An operator may remove the data meanwhile.
@@ -75,7 +85,7 @@ async def _find_way_in(kept: KeptEtcd, others: OtherHosts, *, is_void: bool) -> 
         match next_.step:
             case Step.GO_ON_ALONE:
                 say("continues without the other members, because an operator has declared their data lost")
-                return Start(("--force-new-cluster",))
+                return Start(ALONE)
             case Step.GO_ON | Step.FOUND:
                 if next_.founders:
                     files.note_founders(next_.founders)
@@ -92,23 +102,28 @@ async def _find_way_in(kept: KeptEtcd, others: OtherHosts, *, is_void: bool) -> 
                 await _wait(kept, next_.why)
             case Step.ASK:
                 try:
-                    return await _join(kept, others, next_.asks, own.ticket)
-                except CannotJoinError as error:
+                    return await _join(kept, others, next_.asks, own.ticket, check_version)
+                except (CannotJoinError, NoEtcdError) as error:
                     await _wait(kept, str(error))
 
 
-async def _join(kept: KeptEtcd, others: OtherHosts, asks: Iterable[str], ticket: str) -> Start:
+async def _join(
+    kept: KeptEtcd, others: OtherHosts, asks: Iterable[str], ticket: str, check_version: CheckVersion
+) -> Start:
     """Have another host take this one in.
 
     Raises:
         CannotJoinError: none has.
+        NoEtcdError: no etcd of this machine may join them.
     """
     for host in (each for each in kept.others if each.address in asks):
+        if version := await ask_version(host.url, kept.tls):
+            check_version(version)
         if (admitted := await others.admit(host, ticket)) is not None:
             await _check_known(kept, others, admitted)
             kept.files.note_founders({})
             arguments = f"--initial-cluster={admitted.cluster}", "--initial-cluster-state=existing"
-            return Start(arguments, joins=await ask_version(host.url, kept.tls))
+            return Start(arguments, joins=version or await ask_version(host.url, kept.tls))
     raise CannotJoinError("no host answers")
 
 

@@ -20,6 +20,9 @@ from quaestor_actors.core.backup.file_format import (
 )
 from quaestor_actors.errors import ConflictError, OperationError
 
+_COMPRESSORS = {"gzip": b"\x1f\x8b", "zstd": b"\x28\xb5\x2f\xfd", "xz": b"\xfd7zXZ", "bzip2": b"BZh"}
+"""The first bytes of their files."""
+
 
 def read_backup(path: Path) -> Backup:
     """Return the backup in a file.
@@ -47,7 +50,7 @@ def write_backup(path: Path, backup: Backup, *, is_forced: bool) -> None:
     target = Path(os.path.realpath(path))
     unchecked = target.parent / f".quaestor-backup.{os.getpid()}"
     try:
-        if target.exists():
+        if path.exists():
             _check_replaceable(path, backup, is_forced=is_forced)
         try:
             write_atomically(unchecked, b"".join(format_backup(backup)), is_synced=True)
@@ -86,7 +89,10 @@ def _open(path: Path) -> Iterator[BinaryIO]:
         if path.exists() and not path.is_file():
             raise UnusableBackupError("is no regular file")
         with path.open("rb") as file:
-            if file.read(len(BEGINNING)) != BEGINNING:
+            beginning = file.read(len(BEGINNING))
+            if program := next((name for name, mark in _COMPRESSORS.items() if beginning.startswith(mark)), None):
+                raise UnusableBackupError(f"is compressed, and `{program} -d` unpacks it")
+            if beginning != BEGINNING:
                 raise UnusableBackupError("is no backup of quaestor")
             file.seek(0)
             yield file

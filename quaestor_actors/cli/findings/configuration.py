@@ -18,7 +18,7 @@ from quaestor_actors.cli.findings.etcd import of_endpoints
 from quaestor_actors.cli.findings.etcd_risks import describe_open, find_risks
 from quaestor_actors.core.agent.known_programs import describe_risk
 from quaestor_actors.core.environment import COOKIE_VARIABLE
-from quaestor_actors.core.etcd.agent import find_etcd_agent
+from quaestor_actors.core.etcd.agent import find_cookie_directory, find_etcd_agent
 from quaestor_actors.core.etcd.exposure import find_open_addresses
 from quaestor_actors.core.etcd.space import derive_rules
 from quaestor_actors.core.location import ClientTls, join_address
@@ -175,11 +175,14 @@ def _is_of_cluster(pid: int, own: set[int]) -> bool:
 def _of_secrets(spec: ClusterSpec) -> Iterator[Finding]:
     # Several agents may share a file.
     files = {name: (what, rules) for name, what, rules in _list_secret_files(spec) if name is not None}
+    etcd = find_etcd_agent(spec)
+    made_by_start = etcd.tls.client_certificate if etcd and find_cookie_directory(etcd) is not None else None
     for name, (what, rules) in files.items():
         try:
             file = read_secret_file(name, rules, max_bytes=0)
         except OSError as error:
-            yield _secret(f"{what}: {describe_failure(name, error)}", name)
+            if not (isinstance(error, FileNotFoundError) and name == made_by_start):
+                yield _secret(f"{what}: {describe_failure(name, error)}", name)
             continue
         mode = stat.S_IMODE(file.status.st_mode)
         # systemd's credentials and Debian's keys belong to root, who lets this user read them by an ACL or a group.

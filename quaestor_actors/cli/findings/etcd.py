@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from email.utils import parsedate_to_datetime
 from itertools import starmap
+from typing import NamedTuple
 
 from quaestor_actors.adapters.connections.tls import client_context
 from quaestor_actors.core.location import ClientTls, join_address
@@ -21,6 +22,12 @@ HTTP_DATE_S = 1.0
 """The precision of the `Date` in an HTTP answer."""
 
 
+class _Voter(NamedTuple):
+    member_id: int
+    urls: str
+    has_started: bool
+
+
 def of_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | None) -> Iterator[Finding]:
     """Yield the problems of an etcd.
 
@@ -29,7 +36,7 @@ def of_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | None) ->
         tls: the files for the connection; None: plain text.
     """
     versions: dict[str, list[str]] = {}
-    voters: int | None = None
+    voters: list[_Voter] = []
     for host, port in endpoints:
         where, began = join_address(host, port), time.time()
         try:
@@ -37,7 +44,7 @@ def of_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | None) ->
             try:
                 at, version = _time_and_version(connection)
                 took_s = time.time() - began
-                voters = voters or _voters(connection)
+                voters = voters or _list_voters(connection)
             finally:
                 connection.close()
         except (OSError, OperationError, http.client.HTTPException) as error:
@@ -59,14 +66,27 @@ def of_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | None) ->
     for version, places in versions.items():
         if (found := of_etcd(version, where=", ".join(places))) is not None:
             yield found
-    if voters is not None and voters % 2 == 0:
-        yield _of_even_number(voters, where=", ".join(starmap(join_address, endpoints)))
+    everywhere = ", ".join(starmap(join_address, endpoints))
+    if unstarted := [each for each in voters if not each.has_started]:
+        yield from (_of_unstarted(each, where=everywhere) for each in unstarted)
+    elif voters and len(voters) % 2 == 0:
+        yield _of_even_number(len(voters), where=everywhere)
 
 
 def _connection(host: str, port: int, tls: ClientTls | None) -> http.client.HTTPConnection:
     if tls is None:
         return http.client.HTTPConnection(host, port, timeout=ANSWER_TIMEOUT_S)
     return http.client.HTTPSConnection(host, port, timeout=ANSWER_TIMEOUT_S, context=client_context(**asdict(tls)))
+
+
+def _of_unstarted(member: _Voter, *, where: str) -> Finding:
+    return Finding(
+        check="etcd",
+        severity=Severity.WARNING,
+        what=f"etcd's member at {member.urls} has never started, and counts as a lost one",
+        where=where,
+        remedy=f"start it, or remove it: etcdctl member remove {member.member_id:x}",
+    )
 
 
 def _of_even_number(voters: int, *, where: str) -> Finding:
@@ -96,11 +116,12 @@ def _time_and_version(connection: http.client.HTTPConnection) -> tuple[float | N
         return at, ""
 
 
-def _voters(connection: http.client.HTTPConnection) -> int | None:
-    """Return how many members of etcd vote; None: this version does not say so by HTTP."""
+def _list_voters(connection: http.client.HTTPConnection) -> list[_Voter]:
+    """Return the members of etcd that vote; none: this version does not say so by HTTP."""
     try:
         connection.request("POST", "/v3/cluster/member/list", body="{}")
         body = connection.getresponse().read(MAX_ANSWER_BYTES)
-        return sum(not member.get("isLearner") for member in json.loads(body)["members"]) or None
+        voters = (each for each in json.loads(body)["members"] if not each.get("isLearner"))
+        return [_Voter(int(each["ID"]), ", ".join(each["peerURLs"]), bool(each.get("name"))) for each in voters]
     except (OSError, http.client.HTTPException, ValueError, KeyError, TypeError, AttributeError):
-        return None
+        return []

@@ -71,6 +71,10 @@ def _describe(program: EtcdProgram) -> str:
 
 
 def _advise(program: EtcdProgram, data: EtcdData, search_path: str) -> Iterator[str]:
+    programs = list_etcds(search_path)
+    for each in programs:
+        if not each.version and each != program:
+            yield f"  {each.path} is not used, because `etcd --version` does not tell its version"
     if not data.minor:
         if program.is_packaged:
             yield f"  for a better etcd, {advise_installation(platform.machine())}"
@@ -79,7 +83,7 @@ def _advise(program: EtcdProgram, data: EtcdData, search_path: str) -> Iterator[
     if fixed := [end for first, end in faults.HANGS if first <= program.version < end]:
         wanted = f"{format_version(fixed[0])} or a later {format_version(fixed[0][:2])}"
         yield f"  for a better etcd, take {wanted}: {advise_download(platform.machine())}"
-    newer = (each for each in list_etcds(search_path) if each.minor == following and not each.is_packaged)
+    newer = (each for each in programs if each.minor == following and not each.is_packaged)
     if program.minor != following and (found := next(newer, None)) is not None:
         command = build_consent_command(data.directory, following)
         yield f"  to move its data to {_describe(found)} for good, run `{command}`, and restart etcd"

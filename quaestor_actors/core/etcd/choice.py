@@ -68,9 +68,16 @@ class EtcdData:
     directory: str
     minor: Version = ()
     """The version of the data, or of the cluster that it is about to come from; empty: there is none."""
+    is_of_others: bool = False
+    """That version is the cluster's, and the directory has no data."""
     consents: frozenset[Version] = frozenset()
     """The minor versions that the user has asked for."""
     last_start: LastStart | None = None
+
+    @property
+    def subject(self) -> str:
+        """The data in the words of a message."""
+        return "the data of the other hosts" if self.is_of_others else f"the data of {self.directory}"
 
 
 def choose_installed(programs: Sequence[EtcdProgram], data: EtcdData, *, remedy: str) -> EtcdProgram:
@@ -86,7 +93,7 @@ def choose_installed(programs: Sequence[EtcdProgram], data: EtcdData, *, remedy:
     """
     ranked = sorted(programs, key=_rank)
     if not ranked:
-        wanted = f", and the data of {data.directory} needs {format_version(data.minor)}" if data.minor else ""
+        wanted = f", and {data.subject} needs {format_version(data.minor)}" if data.minor else ""
         raise NoEtcdError(f"this machine has no etcd{wanted}", remedy)
     if not data.minor:
         return ranked[0]
@@ -151,7 +158,7 @@ def _build_refusal(programs: Sequence[EtcdProgram], data: EtcdData) -> NoEtcdErr
     else:
         remedy = f"install etcd {needed}, which answers `etcd --version`"
     found = ", ".join(f"{each.path} is {format_version(each.version) or 'of an unknown version'}" for each in programs)
-    return NoEtcdError(f"the data of {data.directory} is of etcd {needed}, and {found}", remedy)
+    return NoEtcdError(f"{data.subject} is of etcd {needed}, and {found}", remedy)
 
 
 def next_minor(minor: Version) -> Version:

@@ -259,7 +259,7 @@ def explain_no_majority(reports: Mapping[str, HostReport | Silence], *, named: C
     facts = [lack_of_majority(hosts, lost, unusable=len(empty))] if lost else []
     facts += [f"{names(empty)} {_have(empty)} no data"] if empty else []
     if hosts - len(empty) - sum(each not in named for each in lost) < majority_of(hosts):
-        facts.append(f"if that is for good, continue with the data of this host alone: touch {alone_file}")
+        facts.append(f"if that is for good, continue on one host only, with its data: touch {alone_file}")
     return ("" if lost else "no majority: ") + "; ".join(facts)
 
 

@@ -82,8 +82,8 @@ def admission(
 
 
 def find_unnamed(members: Iterable[ListedMember], urls: Collection[str], stay: Collection[str]) -> ListedMember | None:
-    """Return a member that has run, is at none of the hosts' URLs, and is not among those that stay."""
-    return next((each for each in members if each.name and each.member_id not in stay and not each.is_at(*urls)), None)
+    """Return a member that is at none of the hosts' URLs, and is not among those that stay."""
+    return next((each for each in members if each.member_id not in stay and not each.is_at(*urls)), None)
 
 
 def is_unneeded(member: ListedMember, hosts: frozenset[str], reports: Mapping[str, HostReport | Silence]) -> bool:
