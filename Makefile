@@ -27,6 +27,8 @@ PAGE := quaestor_actors/cli/page
 # The versions that everything is set up with. What the package accepts is in pyproject.toml.
 VERSIONS := requirements/tested.txt
 INSTALL = -m pip install -qq --disable-pip-version-check --constraint $(VERSIONS)
+# Python compiles the modules that it needs, which are few of those in the tools.
+INSTALL_GROUP = $(INSTALL) --no-compile --group
 COMPILE = $(BIN)/uv pip compile -q --universal --no-header --no-annotate --upgrade
 OF_TESTS := pyproject.toml --all-extras --group test --group tools --group release
 
@@ -34,6 +36,9 @@ OF_TESTS := pyproject.toml --all-extras --group test --group tools --group relea
 # Many tests wait for processes that they have started: two a core keep it busy.
 PROCESSES := $(shell expr 2 '*' $$(nproc))
 PYTEST := pytest -n $(PROCESSES) --dist loadfile --no-loadscope-reorder --max-worker-restart 0
+
+# More arguments for pytest in `make test`. Set here, so that no variable of the environment changes them.
+TESTS :=
 
 .PHONY: help run test clients test-long test-latest test-newest test-lowest test-conda test-sample versions check lint \
   test-debian-etcd bench balance xds api page \
@@ -49,7 +54,7 @@ run: $(RUN_READY)  ## Run the sample cluster until Ctrl+C
 
 # Hypothesis draws the same examples every time only where sets have the same order every time.
 test: $(TEST_READY) $(GRPCURL)  ## Prove the project (5 minutes on two cores)
-	PYTHONHASHSEED=0 $(BIN)/python -m $(PYTEST) -m "not long"
+	PYTHONHASHSEED=0 $(BIN)/python -m $(PYTEST) -m "not long" $(TESTS)
 
 test-long: $(TEST_READY) $(RELEASE_READY) $(CLIENTS_READY) $(NODE_READY)  ## Run what is slow by nature, all examples, and the lowest versions (25 minutes)
 	PYTHONHASHSEED=0 QUAESTOR_PROFILE=long $(BIN)/python -m $(PYTEST) -m "long or hypothesis"
@@ -61,8 +66,10 @@ test-newest: $(TOOLS_READY)
 	$(COMPILE) $(OF_TESTS) -o $(VENV)/newest.txt
 	$(MAKE) test VENV=$(VENV)/newest VERSIONS=$(VENV)/newest.txt
 
+# The core uses one library, for schedules. Its other tests would only run a second time.
 test-lowest:
-	$(MAKE) test VENV=$(VENV)/lowest VERSIONS=requirements/lowest.txt
+	$(MAKE) test VENV=$(VENV)/lowest VERSIONS=requirements/lowest.txt \
+	  TESTS='$(addprefix --ignore ,$(filter-out %/test_schedule.py,$(wildcard tests/core/test_*.py)))'
 
 # Its builds lack some system calls, as those of uv do.
 CONDA := $(VENV)/conda
@@ -182,19 +189,19 @@ $(RUN_READY): pyproject.toml setup.cfg $(VERSIONS)
 	touch $@
 
 $(TEST_READY): $(RUN_READY)
-	$(BIN)/python $(INSTALL) --group test
+	$(BIN)/python $(INSTALL_GROUP) test
 	touch $@
 
 $(LINT_READY): $(TEST_READY)
-	$(BIN)/python $(INSTALL) --group lint
+	$(BIN)/python $(INSTALL_GROUP) lint
 	touch $@
 
 $(TOOLS_READY): $(RUN_READY)
-	$(BIN)/python $(INSTALL) --group tools
+	$(BIN)/python $(INSTALL_GROUP) tools
 	touch $@
 
 $(RELEASE_READY): $(RUN_READY)
-	$(BIN)/python $(INSTALL) --group release
+	$(BIN)/python $(INSTALL_GROUP) release
 	touch $@
 
 $(NODE_READY): requirements/package.json | $(RUN_READY)

@@ -52,19 +52,21 @@ def test__first_service__works_as_the_page_says(empty: Shell, checkout: Path, tm
     assert len(set(re.findall(r"process (\d+)", outputs["python client.py"]))) == 3
 
 
-@pytest.mark.parametrize("source", ["git+URL", "install CHECKOUT", "wheel"])
-def test__readme__installs_runs_and_tests_from_each_source(empty: Shell, checkout: Path, source: str) -> None:
-    install, (*run, test) = (block[2].splitlines() for block in list(BLOCK.finditer(README.read_text()))[1:3])
-    (way,) = (line for line in install[1:] if source in line)
+def test__readme__installs_runs_and_tests_from_each_source(empty: Shell, checkout: Path) -> None:
+    (prepare, *ways), (*run, test) = (block[2].splitlines() for block in list(BLOCK.finditer(README.read_text()))[1:3])
+    assert len(ways) == 3
     # A whole minute of faults proves no more about the installation.
     chaos = test.replace("--minutes 1 ", "--minutes 0.1 ")
     assert chaos != test
     given = {"URL": f"file://{checkout}", "CHECKOUT": str(checkout)}
-    for line in (install[0], way):
-        type_in(empty, replaced(line, given))
-    with sample_ports():
-        outputs = [type_in(empty, line) for line in run]
-    assert "cluster hello-world: 4/4 members serving" in "".join(outputs)
-    if source == "wheel":
-        type_in(empty, chaos)
-    assert str(checkout) not in type_in(empty, "python -c 'import quaestor_actors; print(quaestor_actors.__file__)'")
+    type_in(empty, prepare)
+    # The dependencies stay. The wheel brings them here, and the first page installs them from the repository.
+    for number, way in enumerate(reversed(ways)):
+        if number:
+            type_in(empty, "pip uninstall -qy quaestor-actors")
+        type_in(empty, replaced(way, given))
+        with sample_ports():
+            outputs = [type_in(empty, line) for line in run]
+        assert "cluster hello-world: 4/4 members serving" in "".join(outputs), way
+        assert str(checkout) not in type_in(empty, "python -c 'import quaestor_actors as q; print(q.__file__)'")
+    type_in(empty, chaos)

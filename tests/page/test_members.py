@@ -258,10 +258,11 @@ def test__flood_of_lines__leaves_the_newest_thousand(page: Page, shop: Shop) -> 
 def test__charts__have_the_time_before_the_page_and_answer_the_pointer(browser: Browser, shop: Shop) -> None:
     samples = wait_until(lambda: shop.apis[0].get("/v1/usage", select="Mailer/1").document["samples"], what="a sample")
     with opened(browser, shop.url) as page:
-        first = f"at {page.evaluate('at => new Date(at).toTimeString()', samples[0]['at'])[:7]}"
-        chart = open_member(page, "Mailer/1").get_by_role("img", name=re.compile(f"Memory.*{first}.*peak \\d"))
+        first = page.evaluate("at => new Date(at).toTimeString()", samples[0]["at"])[:7]
+        # After midnight, the time has its date.
+        chart = open_member(page, "Mailer/1").get_by_role("img", name=re.compile(f"Memory.* at .*{first}.*peak \\d"))
         chart.hover(position={"x": 1, "y": 10})
-        expect(page.locator(".chart", has_text="Memory").locator(".axis")).to_contain_text(first.removeprefix("at "))
+        expect(page.locator(".chart", has_text="Memory").locator(".axis")).to_contain_text(first)
 
 
 def test__address_of_a_member__opens_it_and_back_closes_it(page: Page, shop: Shop) -> None:
