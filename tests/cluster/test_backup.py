@@ -69,7 +69,8 @@ def test__total_loss_of_hosts__tokens_rise_and_records_return(tmp_path: Path):
         return run_etcd(tmp_path / name)
 
     def list_jobs(host):
-        found = [each for each in host.status()["members"] if each["job"]]
+        # The other host may run a member before this one answers.
+        found = [each for each in wait_until(host.status_or_none, what="a status")["members"] if each["job"]]
         names = [each["member"] + (each["cluster_host"] if each["member"] == "Sweep/1" else "") for each in found]
         return {
             name: (each["job"]["paused"], len(each["job"]["runs"])) for name, each in zip(names, found, strict=True)
