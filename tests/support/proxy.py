@@ -93,8 +93,11 @@ def run_proxy(target: tuple[str, int], address: str = "127.0.0.1") -> Iterator[P
     proxy.loop.start()
     try:
         proxy.loop.call(proxy.listen()).result()
-        yield proxy
-        proxy.loop.call(proxy.close()).result()
+        try:
+            yield proxy
+        finally:
+            # A socket that a failed test leaves open fails a later one with a warning.
+            proxy.loop.call(proxy.close()).result()
         assert not proxy.crashes
     finally:
         proxy.loop.stop()
