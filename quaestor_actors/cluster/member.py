@@ -63,7 +63,10 @@ class Member:
         return self._membership.leader()
 
     def members(self) -> tuple[Peer, ...]:
-        """Return all members, this one included, in the order of their identifiers."""
+        """Return all members, this one included, in the order of their identifiers.
+
+        A member whose lease has ended is missing until it has a new one. So the result may be empty.
+        """
         peers, leader = self._membership.view.peers, self._membership.leader()
         return tuple(
             marked(peers[name], is_leader=leader is not None and name == leader.identifier) for name in sorted(peers)

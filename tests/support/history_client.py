@@ -85,8 +85,9 @@ class Client:
             case 7:
                 self._do(number, "change", COUNTER, lambda: self._change(number, COUNTER, lambda old: old + 1, 0))
             case 8:
-                to = KEYS.index(key) % len(self.cluster.members())
-                name = self.cluster.members()[to].identifier
+                # All leases may have ended at once.
+                names = [each.identifier for each in self.cluster.members()] or [self.cluster.identifier]
+                name = names[KEYS.index(key) % len(names)]
                 self._do(number, "ask", name, lambda: self.cluster.ask(name, value), value)
             case 9:
                 self._do(number, "ask", "the leader", lambda: self.cluster.ask_leader(value), value)
