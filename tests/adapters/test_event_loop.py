@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import subprocess
+import sys
 import threading
 from collections.abc import Coroutine, Iterator
 from typing import Any
@@ -121,6 +123,35 @@ def test__stop__a_socket_that_grpc_has_closed_is_no_crash(
     assert started.wait(DEADLINE_S)
     loop.stop()
     assert bool(crashes) is is_crash
+
+
+STOP_WITH_CALLS = """
+import asyncio, socket, grpc
+from quaestor_actors.adapters.connections.event_loop import LoopThread
+
+async def call(channel):
+    await channel.unary_unary("/a/b")(b"", wait_for_ready=True)
+
+async def begin(port):
+    channel = grpc.aio.insecure_channel(f"127.0.0.1:{port}")
+    for _ in range(1000):
+        loop.spawn(call(channel))
+    for _ in range(10):
+        await asyncio.sleep(0)
+
+loop = LoopThread(name="under test", on_crash=print)
+loop.start()
+with socket.create_server(("127.0.0.1", 0)) as silent:
+    loop.call(begin(silent.getsockname()[1])).result()
+    loop.stop()
+"""
+
+
+def test__stop__with_many_open_calls__ends_the_thread() -> None:
+    # In a process of its own, because a hang of grpc.aio would fail all later tests of this one.
+    command = [sys.executable, "-c", STOP_WITH_CALLS]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert (ended.returncode, ended.stdout) == (0, ""), ended.stderr
 
 
 def test__not_started__raises_with_the_reason(crashes: list[BaseException]) -> None:
