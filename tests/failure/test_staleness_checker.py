@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from support.discovery_history import Answer, Cause, Deed, History, Outage, Promises, Stall
+from support.discovery_history import Answer, Cause, Deed, History, Outage, Promises
 from support.discovery_plan import plan
 
 PROMISES = Promises(bounds_s=dict.fromkeys(Cause, 1.0), recovered_s=5.0)
@@ -26,11 +26,9 @@ def answer(
     return Answer(client=name, site=site, asked=at, answered=at + lasts_s, locations=locations, max_count=limit)
 
 
-def broken(
-    deeds: list[Deed], *answers: Answer, outages: tuple[Outage, ...] = (), stalls: tuple[Stall, ...] = ()
-) -> list[str]:
+def broken(deeds: list[Deed], *answers: Answer, outages: tuple[Outage, ...] = ()) -> list[str]:
     """Return the broken rules, each once, in the order of their discovery."""
-    history = History(owners=OWNERS, deeds=deeds, answers=answers, outages=outages, stalls=stalls, promises=PROMISES)
+    history = History(owners=OWNERS, deeds=deeds, answers=answers, outages=outages, promises=PROMISES)
     found = list(history.violations())
     for violation in found:
         assert history.story_of(violation).endswith("<- this one")
@@ -55,13 +53,6 @@ def test__registered_and_serving__may_be_missing_within_the_bound() -> None:
     assert broken(up(), answer(1.2)) == ["missing"]
     # The time of the question counts, however late the answer is.
     assert broken(up(), answer(1.0, lasts_s=9)) == []
-
-
-def test__stall__prolongs_only_the_bound_that_it_interrupts() -> None:
-    stalls = (Stall(began=2, ended=3.3), Stall(began=4.2, ended=4.7), Stall(began=4.9, ended=9))
-    assert broken(up(at=3), answer(4.75), stalls=stalls) == []
-    assert broken(up(at=3), answer(4.85), stalls=stalls) == ["missing"]
-    assert broken(up(at=10), answer(11.2), stalls=stalls) == ["missing"]
 
 
 def test__only_registered_or_only_serving__may_be_missing() -> None:

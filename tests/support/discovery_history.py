@@ -73,18 +73,6 @@ class Outage:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Stall:
-    """A time in which the process with the workers did not run. No worker could answer, so no bound counts it."""
-
-    began: float
-    ended: float
-
-    def __str__(self) -> str:
-        """One line of a printed history."""
-        return f"{self.began:.3f}..{self.ended:.3f}  the process of the test stalls"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class Answer:
     """An answer to a client. Each client asks one balancer, one question after the other."""
 
@@ -189,8 +177,6 @@ class History:
     deeds: Sequence[Deed]
     answers: Sequence[Answer]
     outages: Sequence[Outage] = ()
-    stalls: Sequence[Stall] = ()
-    """In the order of time."""
     notes: Sequence[Note] = ()
     promises: Promises
     _timelines: dict[tuple[int, str], tuple[_Timeline, _Timeline]] = field(default_factory=dict)
@@ -210,8 +196,8 @@ class History:
         concerned = {violation.location} if violation.location is not None else set(self.owners)
         # Outages are included whatever their age, because they may last until then.
         deeds = [each for each in self.deeds if each.location in concerned]
-        recent = [each for each in (*self.notes, *self.stalls) if begin <= each.began]
-        events: list[Deed | Outage | Note | Stall] = [*deeds, *self.outages, *recent]
+        notes = [each for each in self.notes if begin <= each.began]
+        events: list[Deed | Outage | Note] = [*deeds, *self.outages, *notes]
         lines = [(each.began, str(each)) for each in events if each.began <= answer.answered]
         lines += [(each.asked, str(each)) for each in self._turns(answer, begin, violation.location)]
         history = "\n".join(text for _, text in sorted(lines))
@@ -327,9 +313,6 @@ class History:
 
     def _known_at(self, deed: Deed, site: str) -> float:
         known_at = deed.ended + self.promises.bounds_s[deed.cause]
-        for stall in self.stalls:
-            if deed.ended < stall.ended and stall.began < known_at:
-                known_at += stall.ended - max(stall.began, deed.ended)
         if deed.cause in SERVICE:
             # Balancers see these changes themselves.
             return known_at

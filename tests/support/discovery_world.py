@@ -19,7 +19,7 @@ from typing import Any, Protocol
 
 import grpc
 from grpc_health.v1 import health, health_pb2_grpc
-from support.discovery_history import Answer, Cause, Deed, History, Note, Outage, Promises, Stall
+from support.discovery_history import Answer, Cause, Deed, History, Note, Outage, Promises
 from support.discovery_plan import Step
 from support.discovery_roles import RegistrarStart, registrar_role
 from support.grpc_servers import NOT_SERVING, SERVING, reserved_port
@@ -47,10 +47,6 @@ FEW = 100
 """A test with fewer answers proves nothing."""
 
 MOST_TOLD = 3
-
-TICK_S = 0.01
-STALL_S = 0.05
-"""A thread that wakes later than this after a tick has found a stall."""
 
 SERVICE = "Worker"
 
@@ -270,7 +266,6 @@ class World:
         self.owners = owners
         self.deeds: list[Deed] = []
         self.outages: list[Outage] = []
-        self.stalls: list[Stall] = []
         self.clients: list[Clients] = []
 
     def tell(self, steps: Iterable[Step]) -> None:
@@ -330,7 +325,6 @@ class World:
             deeds=self.deeds,
             answers=[answer for clients in self.clients for answer in clients.answers],
             outages=self.outages,
-            stalls=self.stalls,
             notes=[note for site in self.sites for note in site.notes],
             promises=promises,
         )
@@ -376,32 +370,10 @@ def run_world(
             assert site.balancer.pipe.recv() == "serving"
             world.clients.append(Clients(site.name, port))
             stack.callback(world.clients[-1].stop)
-        stack.enter_context(_record_stalls(world.stalls))
         _await_everybody(world)
         yield world
         for clients in world.clients:
             clients.stop()
-
-
-@contextmanager
-def _record_stalls(stalls: list[Stall]) -> Iterator[None]:
-    """Measure by a thread of its own, which no balancer or registrar can delay."""
-    is_over = threading.Event()
-
-    def record() -> None:
-        due = time.monotonic() + TICK_S
-        while not is_over.wait(TICK_S):
-            if (now := time.monotonic()) > due + STALL_S:
-                stalls.append(Stall(began=due, ended=now))
-            due = now + TICK_S
-
-    thread = threading.Thread(target=record)
-    thread.start()
-    try:
-        yield
-    finally:
-        is_over.set()
-        thread.join()
 
 
 def _in_memory(stack: ExitStack) -> Callable[[], Part]:
