@@ -367,6 +367,24 @@ class DnsSpec:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ServiceSpec:
+    """How the calls of one service are balanced."""
+
+    name: str
+    """As in xDS: `Greeter`, or `prod/Greeter` in the scope `prod`."""
+    affinity_key: str | None = None
+    """A metadata key in lower case. Calls with the same value go to the same member."""
+    same_host_first: bool = False
+    """Calls go to members on the client's host until those are full."""
+    slow_start_s: float = 0.0
+    """The time in which a new member's share of the calls grows to that of the others."""
+    request_capacity: int | None = None
+    """The capacity of each member that reports none. With it, `DiscoverTopServices` offers such members."""
+    xds_retries: int = 4
+    """How often a client of xDS repeats a call at most. gRPC allows no more than 4."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class BalancerSpec:
     """The look-aside load balancer: where it listens, and how it ranks locations."""
 
@@ -391,6 +409,12 @@ class BalancerSpec:
     dns: DnsSpec | None = None
     agents: tuple[AgentSpec, ...] = ()
     """`Worker` agents are the registry if there is no other one; a `KeyValueStore` agent selects etcd."""
+    services: tuple[ServiceSpec, ...] = ()
+    """The services with settings of their own."""
+
+    def find_service(self, name: str) -> ServiceSpec:
+        """Return the settings of a service, by its name in xDS."""
+        return next((each for each in self.services if each.name == name), None) or ServiceSpec(name=name)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
