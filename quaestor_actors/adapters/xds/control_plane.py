@@ -53,6 +53,8 @@ class ControlPlane:
         view: Callable[[], LiveView],
         note_demand: Callable[[], None],
         on_rejection: Callable[[XdsRejected], None],
+        traffic: object = None,
+        on_calls: Callable[..., None] | None = None,
     ) -> None:
         """Take the settings; `start` listens.
 
@@ -63,7 +65,11 @@ class ControlPlane:
             view: Returns the balancer's present view.
             note_demand: Called again and again while there are clients, for which loads must be fresh.
             on_rejection: Called with each resource that a client rejects.
+            traffic: Knows which members fail, are full, or start slowly.
+            on_calls: Called with the calls that a client reports for a service.
         """
+        self._traffic = traffic
+        self._on_calls = on_calls
         self._spec = spec
         self._port = xds.port
         self._loop = loop
