@@ -25,6 +25,7 @@ from quaestor_actors.config.keys.original_project import with_current_keys
 from quaestor_actors.config.keys.sections import Section, read_entries, read_section
 from quaestor_actors.config.loaded import LoadedCluster
 from quaestor_actors.config.metrics import read_metrics
+from quaestor_actors.config.services import read_services, warn_of_unknown_services
 from quaestor_actors.config.store import (
     OF_CLIENTS,
     OF_MEMBERS,
@@ -111,6 +112,9 @@ class BalancerFile:
     metrics: MetricsSpec | None
     """Only a balancer that runs alone uses this."""
     metrics_place: Place
+    service_places: Mapping[str, Place]
+    """The place of each name in `services`."""
+    agents: tuple[AgentSection, ...]
 
 
 def read_balancer_file(
@@ -161,6 +165,7 @@ def read_balancer(
     xds, claims_of_xds = read_xds(section, report)
     dns, claims_of_dns = read_dns(section, report)
     _check_ports(section, agents, report, (*claims_of_metrics, *claims_of_xds, *claims_of_dns))
+    services, service_places = read_services(section, report)
     spec = BalancerSpec(
         host_name=section.keys.host_name,
         port=section.keys.port,
@@ -175,6 +180,7 @@ def read_balancer(
         ca_certificate_file=authorities,
         xds=xds,
         dns=dns,
+        services=services,
         agents=tuple(
             _service_spec(
                 agent,
@@ -192,6 +198,8 @@ def read_balancer(
         stores=_stores(agents, spec, folder=folder, environ=environ, report=report),
         metrics=metrics,
         metrics_place=section.place_of("metrics"),
+        service_places=service_places,
+        agents=agents,
     )
 
 
@@ -328,6 +336,8 @@ def load_balancer(
     balancer = read_balancer_file(file, files, report=report, environ=environ)
     if report.faults or balancer is None:
         raise ConfigError(report.sorted_faults())
+    named = (agent for agent in balancer.agents if agent.agent_type == WORKER)
+    warn_of_unknown_services(balancer.service_places, named, report, has_etcd=bool(balancer.stores))
     workers = (agent for agent in balancer.spec.agents if agent.agent_type == WORKER)
     spec = ClusterSpec(
         name=f"loadbalancer-{balancer.spec.port}",

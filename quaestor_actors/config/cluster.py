@@ -49,6 +49,7 @@ from quaestor_actors.config.managed_etcd import EtcdAgent, read_etcd_agent, with
 from quaestor_actors.config.metrics import read_metrics
 from quaestor_actors.config.notify import read_notify
 from quaestor_actors.config.own_etcd import with_own_etcd
+from quaestor_actors.config.services import warn_of_unknown_services
 from quaestor_actors.config.step_digest import compute_step_digest
 from quaestor_actors.config.store import check_store_keys, store_spec, warn_of_other_stores
 from quaestor_actors.config.yaml.report import Place, Report, place_of
@@ -292,7 +293,11 @@ def _balancer_file(
         read = read_balancer(section, agents=(), folder=context.folder, report=report, environ=context.environ)
     else:
         return None
-    if read is not None and read.metrics is not None:
+    if read is None:
+        return None
+    has_etcd = bool(read.stores) or any(agent.agent_type == KEY_VALUE_STORE for agent in agents)
+    warn_of_unknown_services(read.service_places, agents, report, has_etcd=has_etcd)
+    if read.metrics is not None:
         report.warn(read.metrics_place, f"has no effect here; write it in clusterConfig of {CLUSTER_FILE}")
     return read
 

@@ -12,6 +12,7 @@ from quaestor_actors.config.keys.models import (
     ActorKeys,
     AgentKeys,
     ApiKeys,
+    BalancingKeys,
     ClusterKeys,
     DnsKeys,
     EtcdKeys,
@@ -35,7 +36,7 @@ SECTIONS: dict[str, tuple[type[Keys], ...]] = {
     "notify": (NotifyKeys, WebhookKeys, MailKeys),
     "actors": (ActorKeys,),
     "agents": (AgentKeys, FloatingKeys),
-    "loadBalancerConfig": (LoadBalancerKeys, XdsKeys, DnsKeys),
+    "loadBalancerConfig": (LoadBalancerKeys, XdsKeys, DnsKeys, BalancingKeys),
 }
 
 

@@ -27,6 +27,7 @@ from quaestor_actors.config.keys.models import (
     ActorKeys,
     AgentKeys,
     ApiKeys,
+    BalancingKeys,
     ClusterKeys,
     DnsKeys,
     EtcdKeys,
@@ -72,7 +73,7 @@ FILE: dict[str, Any] = {
     ],
 }
 BALANCER_FILE: dict[str, Any] = {
-    "loadBalancerConfig": {"xds": {"port": 18000}, "dns": {"port": 5353}},
+    "loadBalancerConfig": {"xds": {"port": 18000}, "dns": {"port": 5353}, "services": {"S": {}}},
     "agents": [],
 }
 
@@ -91,6 +92,7 @@ PLACES: dict[type[Keys], tuple[Any, ...]] = {
     LoadBalancerKeys: ("loadBalancerConfig",),
     XdsKeys: ("loadBalancerConfig", "xds"),
     DnsKeys: ("loadBalancerConfig", "dns"),
+    BalancingKeys: ("loadBalancerConfig", "services", "S"),
 }
 """Where a mapping of each kind is in its file."""
 
@@ -124,6 +126,7 @@ VALUES: dict[str, list[Any]] = {
     "ranking": ["original"],
     "requires": [["camera"]],
     "schedule": ["@daily"],
+    "services": [{"S": {"sameHostFirst": True}}],
     "settings": [{"size": 1}],
     "storePasswordFile": ["password", "copy"],
     "timeZone": ["Europe/Berlin"],

@@ -58,6 +58,7 @@ def configuration_schema(file: ConfigFile) -> dict[str, Any]:
         ActorKeys,
         AgentKeys,
         ApiKeys,
+        BalancingKeys,
         ClusterKeys,
         DnsKeys,
         EtcdKeys,
@@ -124,6 +125,7 @@ def configuration_schema(file: ConfigFile) -> dict[str, Any]:
             "mail": mail,
             "xds": xds,
             "dns": dns,
+            "service": _section(BalancingKeys, "loadBalancerConfig", at="service"),
         },
     }
 
@@ -229,6 +231,7 @@ def _special_rules() -> dict[str, dict[str, Any]]:
             "type": ["array", *_TEXT["type"]],
             "items": _word(*(each.value for each in IncidentKind)),
         },
+        "services": {"type": "object", "additionalProperties": {"$ref": "#/definitions/service"}},
         "mail": {"type": "object", "allOf": [{"$ref": "#/definitions/mail"}]},
         "webhook": {"type": "object", "allOf": [{"$ref": "#/definitions/webhook"}]},
         "peerPort": port,

@@ -263,6 +263,27 @@ DESCRIPTIONS: dict[str, dict[str, str]] = {
         "dns": "The DNS server: `{port: 5353}`.",
         "host": "In `dns`: the address or host name to listen on. Default: 127.0.0.1.",
         "domain": "In `dns`: the domain of the services. Default: quaestor.",
+        "services": (
+            "How single services are balanced, by name: `{Greeter: {slowStartSeconds: 30}}`. A service in the"
+            " scope `prod` is `prod/Greeter`."
+        ),
+        "affinityKey": (
+            "In `services`: a metadata key. Calls with the same value go to the same member. It must not "
+            "begin with `grpc-` or end with `-bin`."
+        ),
+        "sameHostFirst": (
+            "In `services`: calls go to members on the client's host until those are full. Not together with "
+            "`affinityKey`. Default: false."
+        ),
+        "slowStartSeconds": (
+            "In `services`: the time in which a new member's share of the calls grows to that of the others. "
+            "Default: 0."
+        ),
+        "requestCapacity": (
+            "In `services`: the capacity of each member that reports none. With it, `DiscoverTopServices` "
+            "offers such members."
+        ),
+        "xdsRetries": "In `services`: how often an xDS client repeats a call at most, from 0 to 4. Default: 4.",
     },
     "etcd": {
         "hosts": (

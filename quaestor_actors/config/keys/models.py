@@ -19,6 +19,7 @@ from quaestor_actors.config.keys.value_rules import (
     ActorName,
     Arguments,
     Capability,
+    Capacity,
     Checks,
     ClassName,
     Command,
@@ -40,6 +41,7 @@ from quaestor_actors.config.keys.value_rules import (
     LimitName,
     MailAddress,
     Megabytes,
+    MetadataKey,
     Name,
     Network,
     Part,
@@ -52,6 +54,7 @@ from quaestor_actors.config.keys.value_rules import (
     Restarts,
     Retries,
     Schedule,
+    ScopedServiceName,
     Seconds,
     ServiceName,
     ShutdownWord,
@@ -65,6 +68,7 @@ from quaestor_actors.config.keys.value_rules import (
     UserName,
     VariableName,
     WebAddress,
+    XdsRetries,
     word_of,
 )
 from quaestor_actors.core.probe import ProbeKind
@@ -263,6 +267,16 @@ class DnsKeys(Keys):
     domain: Domain = "quaestor"
 
 
+class BalancingKeys(Keys):
+    """One of the `services` of `loadBalancerConfig`."""
+
+    affinity_key: MetadataKey | None = None
+    same_host_first: Truth = False
+    slow_start_seconds: Seconds = 0.0
+    request_capacity: Capacity | None = None
+    xds_retries: XdsRetries = 4
+
+
 class AgentKeys(Keys):
     """One of `agents`, in either file."""
 
@@ -385,6 +399,8 @@ class LoadBalancerKeys(Keys):
     """Read as `XdsKeys`."""
     dns: dict[str, object] | None = None
     """Read as `DnsKeys`."""
+    services: dict[ScopedServiceName, dict[str, object]] = Field(default_factory=dict)
+    """Each value is read as `BalancingKeys`."""
 
 
 KINDS: Final = tuple(Keys.__subclasses__())

@@ -63,6 +63,9 @@ _MAX_MEGABYTES = 1_000_000_000
 _MIN_PROCESSORS = 0.01
 _MAX_PROCESSORS = 10_000
 _MAX_FILES = 1000
+_MAX_CAPACITY = 1_000_000
+# gRPC makes five attempts at most.
+_MAX_XDS_RETRIES = 4
 _MAX_LIMIT = 2**63 - 1
 _MAX_UMASK = 0o777
 _MAX_DOMAIN = 100
@@ -295,6 +298,24 @@ def _service_name(text: str) -> str:
     return text
 
 
+def _scoped_service_name(text: str) -> str:
+    # Only a service with a slash in its own name has an empty scope before it.
+    if not text.isprintable() or text.startswith("xds:") or not re.fullmatch(r"[^\s/]+|(?:[^/]+|/[^/]+)/\S+", text):
+        raise _expected_error("a service such as Greeter, or prod/Greeter in the scope prod")
+    return text
+
+
+def _metadata_key(text: str) -> str:
+    if not re.fullmatch(r"[\w.-]+", text, re.ASCII):
+        raise _expected_error("a metadata key of letters, digits, `.`, `-` or `_`")
+    key = text.lower()
+    if key.endswith("-bin"):
+        raise _rule_error("a key that ends with -bin has binary values, which xDS clients do not hash; use another one")
+    if key.startswith("grpc-"):
+        raise _rule_error("gRPC reserves the keys that begin with grpc-; use another one")
+    return key
+
+
 def _variable_name(text: str) -> str:
     if not text or not text.isprintable() or re.search(r"[\s=]", text):
         raise _rule_error(f"'{shown(text)}' cannot name an environment variable")
@@ -447,6 +468,8 @@ SomeProcesses = Annotated[int, Field(ge=1, le=_MAX_PROCESSES), _WHOLE_NUMBER]
 Retries = Annotated[int, Field(ge=0, le=_MAX_RETRIES), _WHOLE_NUMBER]
 Restarts = Annotated[int, Field(ge=0, le=_MAX_RESTARTS), _WHOLE_NUMBER]
 Checks = Annotated[int, Field(ge=1, le=_MAX_CHECKS), _WHOLE_NUMBER]
+Capacity = Annotated[int, Field(ge=1, le=_MAX_CAPACITY), _WHOLE_NUMBER]
+XdsRetries = Annotated[int, Field(ge=0, le=_MAX_XDS_RETRIES), _WHOLE_NUMBER]
 Port = Annotated[int, AfterValidator(_port), _WHOLE_NUMBER]
 HostName = Annotated[str, AfterValidator(_host_name)]
 Domain = Annotated[str, AfterValidator(_domain)]
@@ -473,6 +496,8 @@ HeaderValue = Annotated[str, AfterValidator(_header_value)]
 MailAddress = Annotated[str, AfterValidator(_mail_address)]
 Password = Annotated[str, AfterValidator(_password)]
 ServiceName = Annotated[str, AfterValidator(_service_name)]
+ScopedServiceName = Annotated[str, AfterValidator(_scoped_service_name)]
+MetadataKey = Annotated[str, AfterValidator(_metadata_key)]
 VariableName = Annotated[str, AfterValidator(_variable_name)]
 SignalName = Annotated[str, AfterValidator(_signal_name)]
 Umask = Annotated[int, PlainValidator(_umask)]
