@@ -13,8 +13,9 @@ from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.messages.balancer import BalancerChanged, ListLoads, ListXdsClients, StartBalancer
+from quaestor_actors.actors.messages.loads import LoadsReply
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
-from quaestor_actors.actors.messages.operator import LoadsReply, XdsClientsReply
+from quaestor_actors.actors.messages.operator import XdsClientsReply
 from quaestor_actors.actors.messages.registry import RegistryChanged
 from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
 from quaestor_actors.actors.messages.view import LoadView, LocationView

@@ -27,11 +27,11 @@ from quaestor_actors.actors.messages.hosts import (
     PassedOn,
     StartHosts,
 )
+from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest, merge_loads
 from quaestor_actors.actors.messages.observer import ObservationReply, ObservationRequest, UsageReply, UsageRequest
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest, merge_objections
 from quaestor_actors.actors.messages.operator import (
     CommandReply,
-    LoadsReply,
     ScaleReply,
     XdsClientsReply,
     XdsClientsRequest,
@@ -54,7 +54,7 @@ POLL_S = 5.0
 
 RING_NAME = "hosts.events"
 
-_Request = HostsRequest | FindElsewhere | OffersRequest
+_Request = HostsRequest | FindElsewhere | OffersRequest | LoadsRequest
 
 _SINCE_VERSION_2 = {
     ConfigurationRequest: "takes no configuration from other hosts; run `quaestor apply` there",
@@ -66,6 +66,9 @@ _SINCE_VERSION_2 = {
 
 _OFFERS_VERSION = 3
 """The first version of the messages in which a host answers an `OffersRequest`."""
+
+LOADS_S = 0.4
+"""The time in which the balancers of all hosts must answer. Those who ask for loads wait a little longer."""
 
 GREETING_S = 2.0
 """A host that has not greeted so long after this actor's start is down."""
@@ -98,7 +101,7 @@ class HostsActor(ProcessActor):
         """By number."""
         self._last_number = 0
 
-    def receive(self, message: Any, sender: ActorAddress) -> None:
+    def receive(self, message: Any, sender: ActorAddress) -> None:  # noqa: C901 - a table
         """Handle news of the actor system, requests, and answers of other hosts."""
         match message:
             case StartHosts():
@@ -113,6 +116,8 @@ class HostsActor(ProcessActor):
                 self._find(request, message.reply_to)
             case PassedOn(request=OffersRequest() as request):
                 self._inquire(request, {host.name: request for host in self._hosts_with_offers()}, message.reply_to)
+            case PassedOn(request=LoadsRequest() as request):
+                self._inquire(request, dict.fromkeys(self._membership.hosts, request), message.reply_to)
             case StatusReply() | CommandReply() | ScaleReply() | LoadsReply() | ConfigurationReply() | OffersReply():
                 self._take_answer(message)
             case EventsReply() | OutputReply() | Located() | XdsClientsReply() | ObservationReply() | UsageReply():
@@ -231,8 +236,7 @@ class HostsActor(ProcessActor):
         self._last_number += 1
         roots = {self._own: self.parent} | self._membership.reachable()
         reached = [name for name in asks if name in roots and self._understands(name, asks[name])]
-        patience_s = request.patience_s if isinstance(request, HostsRequest) else PATIENCE_S
-        begun = inquiry.begin(reached, now=self.outside.clock(), patience_s=patience_s)
+        begun = inquiry.begin(reached, now=self.outside.clock(), patience_s=_patience_of(request))
         self._pending[str(self._last_number)] = _PendingRequest(request=request, reply_to=reply_to, inquiry=begun)
         for name in reached:
             self.send(roots[name], replace(asks[name], request_id=_id(self._last_number, name)))
@@ -262,6 +266,8 @@ class HostsActor(ProcessActor):
                 self.send(pending.reply_to, self._located(pending.request, pending.inquiry.answers))
             elif isinstance(pending.request, OffersRequest):
                 self.send(pending.reply_to, self._merge_offers(pending.request, pending.inquiry.answers))
+            elif isinstance(pending.request, LoadsRequest):
+                self.send(pending.reply_to, self._merge_loads(pending.request, pending.inquiry))
             else:
                 self.send(pending.reply_to, self._reply(pending.request, pending.inquiry.answers))
         self.wake_at("questions", min((pending.inquiry.deadline for pending in self._pending.values()), default=None))
@@ -288,6 +294,15 @@ class HostsActor(ProcessActor):
                 )
                 found.append((f"host {host.name}: ", (silence,) * count))
         return OffersReply(request_id=request.request_id, objections=merge_objections(count, found))
+
+    def _merge_loads(self, request: LoadsRequest, asked: Inquiry) -> LoadsReply:
+        hosts = dict.fromkeys((self._own, *self._membership.hosts))
+        replies: dict[str, LoadsReply] = {name: asked.answers[name] for name in hosts if name in asked.answers}
+        return LoadsReply(
+            request_id=request.request_id,
+            loads=merge_loads(request.addresses, {name: reply.loads for name, reply in replies.items()}),
+            is_complete=not asked.awaited and all(reply.is_complete for reply in replies.values()),
+        )
 
     def _reply(self, request: HostsRequest, answers: Mapping[str, Any]) -> HostsReply:
         # Trees may be large, and only a status request needs them.
@@ -320,6 +335,12 @@ class HostsActor(ProcessActor):
             since=self.epoch_of(host.since),
             reason=host.reason,
         )
+
+
+def _patience_of(request: _Request) -> float:
+    if isinstance(request, HostsRequest):
+        return request.patience_s
+    return LOADS_S if isinstance(request, LoadsRequest) else PATIENCE_S
 
 
 def _configured_form(address: ActorAddress) -> str:

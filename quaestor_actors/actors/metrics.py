@@ -17,8 +17,8 @@ from quaestor_actors.actors import listening
 from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.listening import Listening
 from quaestor_actors.actors.messages.hosts import HostsReply, HostsRequest
+from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.metrics import StartMetrics
-from quaestor_actors.actors.messages.operator import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
 from quaestor_actors.actors.metrics_families import Build, Findings, families_of

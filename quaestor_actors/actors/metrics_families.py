@@ -188,6 +188,7 @@ def _of_usage(tree: TreeView, found: Findings) -> Iterator[Family]:
             if each.load is not None and each.address in members
         ],
     )
+    yield from _of_errors(members, found.loads)
     if (machine := found.machine) is not None:
         yield _counter(
             "quaestor_host_cpu_seconds_total",
@@ -201,6 +202,32 @@ def _of_usage(tree: TreeView, found: Findings) -> Iterator[Family]:
             "Memory of this host that programs can still have.",
             [Sample((), machine.available_bytes)],
         )
+
+
+def _of_errors(members: Mapping[str, Labels], loads: Sequence[LoadView]) -> Iterator[Family]:
+    """Yield the errors of the members at some addresses."""
+    located = [((*members[each.address], ("service", each.service)), each) for each in loads if each.address in members]
+    # A sum would fall when one of the balancers restarts, which Prometheus takes for a new start of the whole counter.
+    counted = [
+        ((*labels, ("balancer", host)) if host else labels, ended, failed)
+        for labels, each in located
+        for host, ended, failed in each.calls
+    ]
+    yield _counter(
+        "quaestor_member_calls_total",
+        "Ended calls of a member, as it or its clients have reported them to a balancer.",
+        [Sample(labels, ended) for labels, ended, _ in counted],
+    )
+    yield _counter(
+        "quaestor_member_failed_calls_total",
+        "Calls of a member that failed, and not because of their caller.",
+        [Sample(labels, failed) for labels, _, failed in counted],
+    )
+    yield _gauge(
+        "quaestor_member_ejected",
+        "Whether a member gets few calls because it fails clearly more of them than its siblings: 1 or 0.",
+        [Sample(labels, each.ejected_at is not None) for labels, each in located],
+    )
 
 
 def _of_cluster(tree: TreeView, found: Findings) -> Iterator[Family]:

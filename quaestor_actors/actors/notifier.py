@@ -20,6 +20,7 @@ from quaestor_actors.actors.base import ProcessActor
 from quaestor_actors.actors.event_ring import EventRing
 from quaestor_actors.actors.messages.hosts import EVERY_HOST, HostsReply, HostsRequest
 from quaestor_actors.actors.messages.launcher import Changed, ClusterEnding
+from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.notifier import StartNotifier
 from quaestor_actors.actors.messages.status import FollowTree, StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import Ready, Stop, Stopped
@@ -41,7 +42,7 @@ from quaestor_actors.files.certificate_times import validity_of
 
 RING_NAME = "notifier.events"
 LOOK_S = 5.0
-"""The time between two looks at what sends no news: other hosts, refused files, and the clock."""
+"""The time between two looks at what sends no news: other hosts, balancers, refused files, and the clock."""
 LOOK_SOON_S = 1.0
 """The same while something is wrong that may have to be told."""
 CERTIFICATES_S = 3600.0
@@ -85,11 +86,11 @@ class Notifier(ProcessActor):
         self._is_stopping = False
 
     def receive(self, message: Any, sender: ActorAddress) -> None:
-        """Handle messages of the root, and the answers about other hosts."""
+        """Handle messages of the root, and the answers about other hosts and about the errors of members."""
         match message:
             case StartNotifier():
                 self._begin(message, sender)
-            case StatusReply() | Changed() | HostsReply():
+            case StatusReply() | Changed() | HostsReply() | LoadsReply():
                 self._take(message)
             case ClusterEnding():
                 self._end_cluster(message)
@@ -104,6 +105,8 @@ class Notifier(ProcessActor):
             case ["look"]:
                 self._ask_hosts()
                 self._look()
+            case ["loads"]:
+                self._ask_loads()
             case [event_ring.WAKE_KEY]:
                 self._ring.write(())
             case ["send"]:
@@ -138,7 +141,7 @@ class Notifier(ProcessActor):
 
     # What is wrong
 
-    def _take(self, news: StatusReply | Changed | HostsReply) -> None:
+    def _take(self, news: StatusReply | Changed | HostsReply | LoadsReply) -> None:
         # What is still under way when the cluster ends does not count.
         if self._is_ending:
             return
@@ -147,6 +150,9 @@ class Notifier(ProcessActor):
                 self._views.replace(tree)
                 self._is_followed = True
                 self._ask_hosts()
+                self._ask_loads()
+            case LoadsReply():
+                self._views.take_loads(news, at=self.outside.wall_clock())
             case HostsReply(hosts=hosts):
                 # There are none while the actor that knows them is replaced.
                 self._views.hosts = {host.name: host for host in hosts} or self._views.hosts
@@ -164,6 +170,12 @@ class Notifier(ProcessActor):
         has_shared = any(isinstance(each, Trouble) for each in self._of_cluster(at))
         asks = ((EVERY_HOST, StatusRequest(request_id="")),) if has_shared else ()
         self.send(self.parent, HostsRequest(request_id="", asks=asks))
+
+    def _ask_loads(self) -> None:
+        """Ask which members are ejected. The balancer that knows it may be on another host, which sends no news."""
+        if not self._is_ending:
+            self.send(self.parent, LoadsRequest(request_id=""))
+            self.wake_at("loads", self.outside.clock() + LOOK_S)
 
     def _look(self) -> None:
         """Compare what is wrong now with what the receivers know."""

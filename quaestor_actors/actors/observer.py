@@ -17,6 +17,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.hosts import PassedOn
 from quaestor_actors.actors.messages.launcher import Changed, ClusterEnding
+from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.observer import (
     Measurement,
     ObservationRequest,
@@ -24,7 +25,6 @@ from quaestor_actors.actors.messages.observer import (
     UsageReply,
     UsageRequest,
 )
-from quaestor_actors.actors.messages.operator import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.status import FollowTree, StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import LoadView, loads_of_members
 from quaestor_actors.actors.observed_host import ObservedHost

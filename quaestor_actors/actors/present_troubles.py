@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from quaestor_actors.actors.messages.launcher import Changed
+from quaestor_actors.actors.messages.loads import LoadsReply
 from quaestor_actors.actors.messages.view import (
     UNKNOWN,
     ActorView,
@@ -15,6 +16,8 @@ from quaestor_actors.actors.messages.view import (
     MemberView,
     RegistryView,
     TreeView,
+    add_errors,
+    describe_error_rate,
 )
 from quaestor_actors.core.alerts.incidents import Trouble
 from quaestor_actors.core.hosts.membership import LEFT, HostState
@@ -45,6 +48,10 @@ class LastViews:
     configuration: ConfigurationView | None = None
     hosts: dict[str, HostView] = field(default_factory=dict)
     """In the order of the configuration; none: the cluster has one host."""
+    ejected: dict[str, MemberView] = field(default_factory=dict)
+    """The members that were ejected in the last answer of the balancers, with their errors."""
+    last_ejected: dict[str, float] = field(default_factory=dict)
+    """When those were last seen ejected that are not known to be well again, in seconds since the epoch."""
 
     def replace(self, tree: TreeView) -> None:
         """Take in a whole tree."""
@@ -64,6 +71,14 @@ class LastViews:
         self.configuration = change.configuration or self.configuration
         # The first news of the hosts may come before the list of all.
         self.hosts.update({each.name: each for each in change.hosts if each.name in self.hosts})
+
+    def take_loads(self, reply: LoadsReply, *, at: float) -> None:
+        """Take in an answer of the balancers. A restarted one needs some calls before it ejects a member again."""
+        members = add_errors(self.members.values(), reply.loads)
+        self.ejected = {each.member: each for each in members if each.ejected_at is not None}
+        earlier = self.last_ejected if reply.is_complete else dict.fromkeys(self.last_ejected, at)
+        recent = {name: seen_at for name, seen_at in earlier.items() if at < seen_at + STEADY_S}
+        self.last_ejected = recent | dict.fromkeys(self.ejected, at)
 
 
 def of_tree(views: LastViews, *, host: str, at: float) -> Found:
@@ -92,6 +107,8 @@ def of_tree(views: LastViews, *, host: str, at: float) -> Found:
             yield on_host(one.member, host)
         elif one.job is not None and one.state != UNKNOWN:
             yield from _of_job(one, subject=on_host(one.member, host))
+        elif one.state == "serving" and one.member in views.last_ejected:
+            yield _of_ejection(views.ejected.get(one.member), subject=on_host(one.member, host))
         else:
             yield from _of_member(one, views.agents.get(name), subject=on_host(one.member, host), at=at)
     for actor in views.actors.values():
@@ -118,6 +135,22 @@ def _of_job(one: MemberView, *, subject: str) -> Found:
             agent=_agent_of(one),
             member=one.member,
         )
+
+
+def _of_ejection(one: MemberView | None, *, subject: str) -> Trouble | str:
+    """Return the trouble of an ejected member; None stands for one that was ejected a moment ago."""
+    if one is None:
+        return subject
+    rate = "" if one.error_rate is None else f" with an error rate of {describe_error_rate(one.error_rate)}"
+    return Trouble(
+        subject=subject,
+        kind=IncidentKind.UNHEALTHY,
+        since=one.shown_since,
+        reason=f"ejected{rate}: {one.ejection}",
+        agent=_agent_of(one),
+        is_delayed=True,
+        member=one.member,
+    )
 
 
 def _of_member(one: MemberView, agent: AgentView | None, *, subject: str, at: float) -> Found:

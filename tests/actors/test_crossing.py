@@ -19,6 +19,7 @@ from support.golden import expect_golden
 from thespian.actors import ActorAddress
 
 from quaestor_actors.actors.messages import configuration as configuration_messages
+from quaestor_actors.actors.messages import loads as loads_messages
 from quaestor_actors.actors.messages import observer as observer_messages
 from quaestor_actors.actors.messages import offers as offers_messages
 from quaestor_actors.actors.messages import operator as operator_messages
@@ -52,8 +53,8 @@ BETWEEN_HOSTS = (
     operator_messages.CommandReply,
     operator_messages.ScaleRequest,
     operator_messages.ScaleReply,
-    operator_messages.LoadsRequest,
-    operator_messages.LoadsReply,
+    loads_messages.LoadsRequest,
+    loads_messages.LoadsReply,
     operator_messages.XdsClientsRequest,
     operator_messages.XdsClientsReply,
     records_messages.EventsRequest,

@@ -12,7 +12,7 @@ from support.command_line import quaestor
 from support.commanded_tree import CommandedTree, commanded_tree
 from support.simple_tree import agent
 
-from quaestor_actors.actors.messages.operator import LoadsReply, LoadsRequest
+from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli.asking.hosts import (

@@ -133,7 +133,12 @@ def event(number: int, after: str, reason: str = "cluster start", **changes: obj
 
 
 def test__canary__both_sides__have_what_has_happened_with_their_configuration() -> None:
-    members = [member(1, is_changed=True), member(2), member(3, "backing_off", port=None), member(4)]
+    members = [
+        member(1, is_changed=True, error_rate=0.4),
+        member(2, error_rate=0.0),
+        member(3, "backing_off", port=None),
+        member(4, error_rate=0.05),
+    ]
     events = [
         event(1, "successor starting", "its configuration changed"),
         # Until its successor takes over, Worker/1 has the last good configuration.
@@ -158,13 +163,24 @@ def test__canary__both_sides__have_what_has_happened_with_their_configuration() 
         failures=1,
         restarts=0,
         load=0.375,
+        error_rate=0.025,
     )
-    new = replace(old, number=3, is_canary=True, members=("Worker/1",), serving=1, failures=1, restarts=2, load=0.125)
+    new = replace(
+        old,
+        number=3,
+        is_canary=True,
+        members=("Worker/1",),
+        serving=1,
+        failures=1,
+        restarts=2,
+        load=0.125,
+        error_rate=0.4,
+    )
     assert found == [old, new]
-    assert side_lines(found, 82) == [
-        "CONFIGURATION  SERVING  FAILURES  RESTARTS  LOAD  MEMBERS",
-        "2              2/3      1         0         0.38  Worker/2, Worker/3 and Worker/4",
-        "3 canary       1/1      1         2         0.12  Worker/1",
+    assert side_lines(found, 90) == [
+        "CONFIGURATION  SERVING  FAILURES  RESTARTS  LOAD  ERRORS  MEMBERS",
+        "2              2/3      1         0         0.38  2.5%    Worker/2, Worker/3 and Worker/4",
+        "3 canary       1/1      1         2         0.12  40%     Worker/1",
     ]
     assert [each["configuration"] for each in side_documents(found)] == [2, 3]
 
@@ -173,7 +189,7 @@ def test__canary__successor_that_still_proves_itself__is_no_restart_of_the_membe
     events = [event(1, "successor starting", "its configuration changed")]
     old, new = sides({"": tree(CANARY, CHANGING, member(1))}, {"": events}, {})
     assert (old.restarts, old.load, new.members) == (0, None, ())
-    assert side_lines([old, new], None)[2].split() == ["3", "canary", "0/0", "0", "0", "-", "none", "of", "Worker"]
+    assert side_lines([old, new], None)[2].split() == ["3", "canary", "0/0", "0", "0", "-", "-", "none", "of", "Worker"]
 
 
 def test__canary__agents_that_it_does_not_change__are_left_out() -> None:

@@ -50,7 +50,14 @@ def test__json__matches_its_schema_without_further_fields(known: Explained) -> N
     document = json.loads(rendered(explain_listing(known), Form.JSON))
     jsonschema.Draft7Validator.check_schema(schema)
     jsonschema.Draft7Validator(schema).validate(document)
-    of_others = {"group", "peer", "locations", "others", *(() if known.host else ("cluster_host", "is_current"))}
+    of_others = {
+        "group",
+        "peer",
+        "locations",
+        "errors",
+        "others",
+        *(() if known.host else ("cluster_host", "is_current")),
+    }
     assert set(document) == set(schema["properties"]) - of_others
     assert set(document["agent"]) == set(schema["properties"]["agent"]["properties"])
     assert set(document["members"][0]) == set(schema["properties"]["members"]["items"]["properties"])

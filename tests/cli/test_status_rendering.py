@@ -186,6 +186,9 @@ def test__json__has_a_version_and_stable_fields() -> None:
         "beside": "",
         "is_changed": False,
         "job": None,
+        "error_rate": None,
+        "ejected_at": None,
+        "ejection": "",
         "has_failed_lately": False,
     }
     assert set(document["actors"][0]) == {"name", "parent", "state", "reason", "pid", "restarts", "since", "for_s"}

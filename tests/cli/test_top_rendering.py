@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from support.listings import MEASURED, NOW, ON_HOSTS, TROUBLED, load_view, member
+from support.listings import LOADS, MEASURED, NOW, ON_HOSTS, TROUBLED, load_view, member
 
 from quaestor_actors.adapters.members.session_usage import Usage
 from quaestor_actors.cli.drawing.listing import Form, rendered
@@ -29,7 +29,8 @@ def in_order(order: SortBy) -> list[str]:
         4123: Usage(cpu_percent=None, memory_bytes=MEGABYTE),
         4124: Usage(cpu_percent=30.0, memory_bytes=2 * MEGABYTE),
     }
-    measured = replace(MEASURED, usages=usages, loads={"": (load_view(5163, 0.5), load_view(5162, 0.25))})
+    four = replace(four, loads={"": (load_view(5163, 0.5), load_view(5162, 0.25))})
+    measured = replace(MEASURED, usages=usages)
     return [row.member.member for row in top_listing(four, measured, order).rows]
 
 
@@ -61,18 +62,21 @@ def test__usage__only_for_members_of_this_host() -> None:
     # Every host has a member with this pid and this address.
     measured = Measured(
         usages={4130: Usage(cpu_percent=5.0, memory_bytes=MEGABYTE)},
-        loads={"a1": (load_view(5170, 0.5),)},
         machine=MachineLoad(load_average=0.0, processors=1, memory_percent=None),
     )
     here = replace(ON_HOSTS.hosts[0], name="a2", state="here")
     there = replace(ON_HOSTS.hosts[0], name="a1")
-    rows = top_listing(replace(ON_HOSTS, hosts=(there, here)), measured).rows
+    rows = top_listing(replace(ON_HOSTS, hosts=(there, here), loads={"a1": (load_view(5170, 0.5),)}), measured).rows
     of_both = {row.host: (row.cpu_percent, row.memory_bytes, row.load) for row in rows if row.state == "serving"}
     assert of_both == {"a1": (None, None, 0.5), "a2": (5.0, MEGABYTE, None)}
 
 
 def test__server_with_several_services__has_the_load_of_the_busiest() -> None:
-    (row,) = [row for row in top_listing(TROUBLED, MEASURED).rows if row.member.member == "Worker/1"]
+    (row,) = [
+        row
+        for row in top_listing(replace(TROUBLED, loads={"": LOADS}), MEASURED).rows
+        if row.member.member == "Worker/1"
+    ]
     assert row.load == 0.75
 
 

@@ -40,7 +40,7 @@ def test__hanging_balancer__is_reported_and_the_rest_is_shown(running: Cluster) 
         page = running.run("top").stdout
     finally:
         os.kill(balancer, signal.SIGCONT)
-    assert "balancer: does not answer, so no load is known" in page
+    assert "balancer: does not answer, so loads and error rates may be missing" in page
     assert "Worker/2  serving" in page
 
 

@@ -39,7 +39,7 @@ from quaestor_actors.cli.drawing.registry import (
     RegistryEntry,
     contents_listing,
 )
-from quaestor_actors.cli.drawing.status import ClusterStatus, status_listing
+from quaestor_actors.cli.drawing.status import ClusterStatus, status_listing, with_loads
 from quaestor_actors.cli.drawing.top import MachineLoad, Measured, top_listing
 from quaestor_actors.cli.drawing.tree import tree_listing
 from quaestor_actors.cli.drawing.xds import XdsClientRow, clients_listing
@@ -370,11 +370,10 @@ MEASURED = Measured(
         4121: Usage(cpu_percent=12.34, memory_bytes=40_960_000),
         4123: Usage(cpu_percent=None, memory_bytes=3_000_000_000),
     },
-    loads={"": (load_view(5161, 0.25), load_view(5161, 0.75, service="Report"), load_view(5163, None))},
     machine=MachineLoad(load_average=5.694, processors=2, memory_percent=61.5),
-    trouble=("balancer: does not answer, so no load is known",),
 )
 """The usage of the members of `TROUBLED`."""
+LOADS = (load_view(5161, 0.25), load_view(5161, 0.75, service="Report"), load_view(5163, None))
 
 
 def xds_client(address: str, **changes: Any) -> XdsClientView:
@@ -465,8 +464,8 @@ def listings() -> dict[str, ShownList[Any]]:
         "explain-service": service_listing(SERVICE, zone=UTC),
         "xds": clients_listing(XDS_CLIENTS, cluster="demo", addresses=["localhost:18000"], now=NOW),
         "status-of-hosts": status_listing(ON_HOSTS),
-        "top": top_listing(TROUBLED, MEASURED),
-        "top-of-hosts": top_listing(ON_HOSTS, replace(MEASURED, loads={"a2": MEASURED.loads[""]})),
+        "top": top_listing(with_loads(TROUBLED, {"": LOADS}, is_complete=False), MEASURED),
+        "top-of-hosts": top_listing(with_loads(ON_HOSTS, {"a2": LOADS}, is_complete=False), MEASURED),
         "tree-of-hosts": tree_listing(ON_HOSTS),
         "events-of-hosts": host_events_listing(
             [HostEvent(host=f"a{number}", event=event) for number, event in enumerate(EVENTS, start=1)],

@@ -1,4 +1,4 @@
-"""Requests of operators and programs to the root, and their replies. `status`, `records` and `hosts` have others."""
+"""Requests of operators and programs to the root, and their replies. Other modules have further ones."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from quaestor_actors.core.crossing import Crossing
 # Only for annotations: a command starts faster without them.
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.agent import Command
-    from quaestor_actors.actors.messages.view import LoadView, RegistrationView, XdsClientView
+    from quaestor_actors.actors.messages.view import RegistrationView, XdsClientView
     from quaestor_actors.core.operator.change import Canary
     from quaestor_actors.core.operator.plan import Plan
     from quaestor_actors.core.operator.scaling import Unscalable
@@ -133,21 +133,6 @@ class RegistryReply:
     request_id: str
     registrations: tuple[RegistrationView, ...]
     """Sorted by service, host and port."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LoadsRequest(Crossing):
-    """From any program with the cookie: return how busy the members of this host are."""
-
-    request_id: str
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LoadsReply(Crossing):
-    """The answer to one LoadsRequest. A balancer itself sends it, if there is one."""
-
-    request_id: str
-    loads: tuple[LoadView, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 UNKNOWN = "unknown"
 """The state of a member whose host or supervisor does not answer."""
+EJECTED = "ejected"
+"""What people see of a member that serves, but gets few calls because it fails too many."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,14 +92,23 @@ class MemberView(Crossing):
     """It runs with the configuration that is on trial."""
     job: JobView | None = None
     """None: it is no job. A job is `serving` while it runs, and else `stopped`; `completed` unless it is paused."""
+    error_rate: float | None = None
+    """This and the next two are as in `LoadView`. No supervisor knows them: `add_errors` takes them from there."""
+    ejected_at: float | None = None
+    ejection: str = ""
 
     @property
     def shown_state(self) -> str:
         """The state for people: a job does not serve, and it is not stopped between its runs."""
         if self.job is None:
-            return self.state
+            return self.state if self.ejected_at is None else EJECTED
         at_rest = "paused" if self.job.paused else "idle"
         return {"starting": "running", "serving": "running", "stopped": at_rest}.get(self.state, self.state)
+
+    @property
+    def shown_since(self) -> float:
+        """When the state for people began."""
+        return self.since if self.ejected_at is None else self.ejected_at
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -152,13 +163,13 @@ class LocationView:
     address: str
     """Of the location; of a client `client HOST:PORT`."""
     state: str
-    """`offered`, `withheld` or `rejected`."""
+    """`offered`, `withheld`, `ejected`, `restored` or `rejected`."""
     detail: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadView(Crossing):
-    """How busy a location is, according to the balancer."""
+    """How busy a location is, and how many calls it fails, according to the balancer."""
 
     service: str
     address: str
@@ -176,6 +187,16 @@ class LoadView(Crossing):
     """Since its start; None: it does not count them."""
     weight: float | None = None
     """Its part of the calls, compared with the other locations; None: the balancer does not offer it."""
+    counts_failures: bool = False
+    """The server itself reports its errors; otherwise its clients do."""
+    calls: tuple[tuple[str, int, int], ...] = ()
+    """For each balancer that has counted calls: its host or nothing, the ended calls, and the failed ones."""
+    error_rate: float | None = None
+    """The failed part of its recent calls, from 0 to 1; None: none is known."""
+    ejected_at: float | None = None
+    """Since when it gets fewer calls because of its errors; None: it does not."""
+    ejection: str = ""
+    """Why it does."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -424,6 +445,35 @@ def loads_of_members(members: Iterable[MemberView], loads: Iterable[LoadView]) -
             highest[each.address] = max(each.load, highest.get(each.address, 0.0))
     addresses = ((each.member, join_address(each.host, each.port)) for each in members if highest and each.port)
     return {name: highest[address] for name, address in addresses if address in highest}
+
+
+def add_errors(members: Iterable[MemberView], loads: Iterable[LoadView]) -> tuple[MemberView, ...]:
+    """Return the members of a host with their errors. A server with several services has those of its worst one."""
+    found: dict[str, list[LoadView]] = {}
+    for each in loads:
+        if each.error_rate is not None or each.ejected_at is not None:
+            found.setdefault(each.address, []).append(each)
+    return tuple(
+        _with_errors(each, found.get(join_address(each.host, each.port), [])) if found and each.port else each
+        for each in members
+    )
+
+
+def _with_errors(member: MemberView, locations: list[LoadView]) -> MemberView:
+    # The balancer may not have heard yet that the process has ended.
+    if not locations or member.pid is None:
+        return member
+    worst = max(locations, key=lambda each: (each.ejected_at is not None, each.error_rate or 0.0))
+    if worst.ejected_at is None or member.state != "serving":
+        return replace(member, error_rate=worst.error_rate)
+    reason = f"{worst.service}: {worst.ejection}" if len(locations) > 1 else worst.ejection
+    return replace(member, error_rate=worst.error_rate, ejected_at=worst.ejected_at, ejection=reason)
+
+
+def describe_error_rate(error_rate: float) -> str:
+    """Return an error rate for people: `0%`, `<0.1%`, `2.5%`, `100%`."""
+    percent = round(100 * error_rate, 1)
+    return f"{percent:g}%" if percent or not error_rate else "<0.1%"
 
 
 def of_child(child: Child, *, parent: str, since: float) -> ActorView:

@@ -23,6 +23,7 @@ from quaestor_actors.core.tree.child_actors import ActorState
 
 RING_NAME = "cluster.events"
 
+_LOCATION_BEFORE = {"withheld": "offered", "ejected": "offered", "restored": "ejected"}
 _BACK = frozenset({ActorState.STARTING.value, ActorState.RUNNING.value})
 _ENDED = frozenset(
     {ActorState.CRASHED.value, ActorState.BACKING_OFF.value, ActorState.FAILED.value, ActorState.DONE.value}
@@ -86,12 +87,12 @@ class RootEvents:
             )
 
     def locations(self, changed: Iterable[LocationView]) -> None:
-        """Record which locations the balancer has begun or ceased to offer."""
+        """Record which locations the balancer has begun or ceased to offer, and which it has ejected or restored."""
         self._ring.write(
             self._event(
                 EventKind.LOCATION,
                 f"{each.service} at {each.address}",
-                before="offered" if each.state == "withheld" else None,
+                before=_LOCATION_BEFORE.get(each.state),
                 after=each.state,
                 reason=each.detail,
             )

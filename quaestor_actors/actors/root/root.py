@@ -46,14 +46,13 @@ from quaestor_actors.actors.messages.launcher import (
     Scaled,
     StartRoot,
 )
+from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.observer import ObservationReply, ObservationRequest, UsageReply, UsageRequest
 from quaestor_actors.actors.messages.operator import (
     CommandReply,
     CommandRequest,
     EndReply,
     EndRequest,
-    LoadsReply,
-    LoadsRequest,
     PlanReply,
     PlanRequest,
     RegistryRequest,
@@ -387,29 +386,39 @@ class RootSupervisor(ProcessActor):
         self._notify(Changed(said=(message.trouble or f"{message.name} on {message.address}",)))
 
     def _forward(self, request: RegistryRequest | LoadsRequest | XdsClientsRequest, sender: ActorAddress) -> None:
-        if not isinstance(request, RegistryRequest):
-            self._ask_balancers(request, sender)
+        if isinstance(request, LoadsRequest):
+            self._ask_loads(request, sender)
+        elif isinstance(request, XdsClientsRequest):
+            self._ask_xds_clients(request, sender)
         elif (registry := self._children.address(REGISTRY)) is not None:
             self.send(registry, ListRegistrations(request_id=request.request_id, reply_to=sender))
 
-    def _ask_balancers(self, request: LoadsRequest | XdsClientsRequest, sender: ActorAddress) -> None:
+    def _list_balancers(self) -> list[ActorAddress]:
+        """Return the frontends that run."""
+        return [address for name in self._plans.balancers if (address := self._children.address(name)) is not None]
+
+    def _ask_xds_clients(self, request: XdsClientsRequest, sender: ActorAddress) -> None:
         request_id = request.request_id
-        running = [address for name in self._plans.balancers if (address := self._children.address(name)) is not None]
-        if isinstance(request, XdsClientsRequest):
-            if running:
-                first, *others = running
-                ask = ListXdsClients(request_id=request_id, reply_to=sender, about=request.about, others=tuple(others))
-                self.send(first, ask)
-            else:
-                self.send(sender, XdsClientsReply(request_id=request_id, clients=()))
-        elif running:
-            # The balancer may know thousands of locations on other machines: ask only for those of this host.
-            members = self._view.members.values()
-            addresses = frozenset(join_address(each.host, each.port) for each in members if each.port)
-            # All balancers know the same loads.
-            self.send(running[0], ListLoads(request_id=request_id, reply_to=sender, addresses=addresses))
+        if running := self._list_balancers():
+            first, *others = running
+            ask = ListXdsClients(request_id=request_id, reply_to=sender, about=request.about, others=tuple(others))
+            self.send(first, ask)
         else:
-            self.send(sender, LoadsReply(request_id=request_id, loads=()))
+            self.send(sender, XdsClientsReply(request_id=request_id, clients=()))
+
+    def _ask_loads(self, request: LoadsRequest, sender: ActorAddress) -> None:
+        # A balancer may know thousands of locations on other machines: ask only for those of this host.
+        own = (join_address(each.host, each.port) for each in self._view.members.values() if each.port)
+        request_id, addresses = request.request_id, request.addresses or tuple(own)
+        # With a shared store, the clients of this host's members may report to the balancer of any host.
+        hosts = self._children.address(HOSTS) if self._spec.stores and addresses and not request.addresses else None
+        if hosts is not None:
+            self.send(hosts, PassedOn(request=replace(request, addresses=addresses), reply_to=sender))
+        elif running := self._list_balancers():
+            # All frontends know the same.
+            self.send(running[0], ListLoads(request_id=request_id, reply_to=sender, addresses=frozenset(addresses)))
+        else:
+            self.send(sender, LoadsReply(request_id=request_id, loads=(), is_complete=not self._plans.balancers))
 
     def _ask_hosts(self, request: HostsRequest | EventsRequest | OutputRequest, sender: ActorAddress) -> None:
         if (hosts := self._children.address(HOSTS)) is not None:

@@ -11,6 +11,7 @@ from quaestor_actors.cli.api.own_process import document_of_command
 from quaestor_actors.cli.api.rights import select_running
 from quaestor_actors.cli.asking.history import history_in
 from quaestor_actors.cli.asking.hosts import fetch_status_in
+from quaestor_actors.cli.asking.loads import fetch_with_loads
 from quaestor_actors.cli.asking.records import logs_in
 from quaestor_actors.cli.asking.registry import ask_contents
 from quaestor_actors.cli.asking.selection import only
@@ -29,7 +30,7 @@ from quaestor_actors.errors import ConflictError
 
 def status(asked: Asked) -> Mapping[str, Any]:
     """Return the members and their states."""
-    return document_of(status_list(asked.directory, only(fetch_status_in(asked.directory), asked.selectors)))
+    return document_of(status_list(asked.directory, only(fetch_with_loads(asked.directory), asked.selectors)))
 
 
 def top(asked: Asked) -> Mapping[str, Any]:
@@ -41,7 +42,7 @@ def explain(asked: Asked) -> Mapping[str, Any]:
     """Return why something is in its state. Further explanations are in the first one."""
     subjects = select_running(asked)
     if not subjects:
-        found = troubles(fetch_status_in(asked.directory))
+        found = troubles(fetch_with_loads(asked.directory))
         if not found:
             raise ConflictError("no member fails; name one with select, such as Worker/2")
         subjects = found[0].members[:1]

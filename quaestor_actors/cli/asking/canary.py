@@ -5,9 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from quaestor_actors.actors.messages.operator import LoadsReply, LoadsRequest
 from quaestor_actors.adapters.records.event_log import ClusterEvents
-from quaestor_actors.cli.asking.hosts import ask_hosts, hosts_of
+from quaestor_actors.cli.asking.hosts import hosts_of
 from quaestor_actors.cli.asking.records import logs_in, records_in
 from quaestor_actors.cli.drawing.canary import Side, sides
 from quaestor_actors.cli.drawing.status import ClusterStatus
@@ -19,7 +18,7 @@ def compare(directory: Path, shown: ClusterStatus) -> list[Side]:
 
     Args:
         directory: the cluster's runtime folder.
-        shown: its status.
+        shown: its status, with the loads.
 
     Raises:
         NotRunningError: the cluster has ended, or does not answer.
@@ -34,6 +33,4 @@ def compare(directory: Path, shown: ClusterStatus) -> list[Side]:
         with suppress(UnresponsiveError):
             own = ClusterEvents(logs_in(directory))
             events[shown.own_host] = tuple(own.added(agents[shown.own_host], since=begun))
-    _, answers = ask_hosts(directory, LoadsRequest(request_id=""))
-    loads = {name: reply.loads for name, reply in answers.items() if isinstance(reply, LoadsReply)}
-    return sides(trees, events, loads)
+    return sides(trees, events, shown.loads)

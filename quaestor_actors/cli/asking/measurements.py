@@ -1,20 +1,13 @@
-"""What members take of the machine, and how busy the balancers find them."""
+"""What members take of the machine."""
 
 from __future__ import annotations
 
 import os
-from pathlib import Path
 
-from quaestor_actors.actors.messages.operator import LoadsReply, LoadsRequest
-from quaestor_actors.actors.messages.view import LoadView
 from quaestor_actors.adapters.machine.proc_stat import read
 from quaestor_actors.adapters.members.session_usage import UsageMeter
-from quaestor_actors.cli.asking.hosts import ask_hosts
 from quaestor_actors.cli.drawing.status import ClusterStatus
 from quaestor_actors.cli.drawing.top import MachineLoad, Measured
-from quaestor_actors.errors import NotRunningError
-
-LOADS_TIMEOUT_S = 1.0
 
 
 class Measurements:
@@ -28,28 +21,13 @@ class Measurements:
         """Note the processor time of the members, for the next measurement."""
         self._meter.measure(_pids_here(shown))
 
-    def measure(self, directory: Path, shown: ClusterStatus) -> Measured:
-        """Measure the members of this host, and ask the balancers of all hosts for loads.
-
-        Raises:
-            NotRunningError: the cluster has ended.
-        """
-        loads, trouble = _loads(directory)
-        usages = self._meter.measure(_pids_here(shown))
-        return Measured(usages=usages, loads=loads, machine=_machine(), trouble=trouble)
+    def measure(self, shown: ClusterStatus) -> Measured:
+        """Measure the members of this host."""
+        return Measured(usages=self._meter.measure(_pids_here(shown)), machine=_machine())
 
 
 def _pids_here(shown: ClusterStatus) -> list[int]:
     return [member.pid for member in shown.tree.members if member.pid is not None]
-
-
-def _loads(directory: Path) -> tuple[dict[str, tuple[LoadView, ...]], tuple[str, ...]]:
-    """Return the loads by host; and for people, why there are none."""
-    try:
-        _, answers = ask_hosts(directory, LoadsRequest(request_id=""), timeout_s=LOADS_TIMEOUT_S)
-    except NotRunningError:
-        return {}, ("balancer: does not answer, so no load is known",)
-    return {host: reply.loads for host, reply in answers.items() if isinstance(reply, LoadsReply)}, ()
 
 
 def _machine() -> MachineLoad:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import click
 
-from quaestor_actors.cli.asking.hosts import fetch_status_in, running_cluster
+from quaestor_actors.cli.asking.hosts import running_cluster
+from quaestor_actors.cli.asking.loads import fetch_with_loads
 from quaestor_actors.cli.asking.names import subject_names
 from quaestor_actors.cli.drawing.listing import Form, ShownList
 from quaestor_actors.cli.drawing.output import Output, output_options
@@ -41,7 +42,7 @@ def explain(who: str | None, name: str | None, output: Output) -> None:
             return group_list(who, error, width)
         if who is not None:
             return explain_list(directory, who, width, has_groups=name is None)
-        if not (found := troubles(fetch_status_in(directory))):
+        if not (found := troubles(fetch_with_loads(directory))):
             raise click.UsageError("no member fails; name one, such as Worker/2: `quaestor status` lists them")
         return explain_list(directory, found[0].members[0], width, others=len(found) - 1)
 

@@ -9,7 +9,8 @@ from typing import Any
 import click
 
 from quaestor_actors.cli.advice import quaestor
-from quaestor_actors.cli.asking.hosts import fetch_status, fetch_status_in, running_cluster
+from quaestor_actors.cli.asking.hosts import running_cluster
+from quaestor_actors.cli.asking.loads import fetch_with_loads
 from quaestor_actors.cli.asking.names import selector_names
 from quaestor_actors.cli.asking.peers import ask_groups
 from quaestor_actors.cli.asking.selection import only
@@ -46,7 +47,7 @@ def status(selectors: tuple[str, ...], name: str | None, output: Output) -> None
 def _look(name: str | None, selectors: tuple[str, ...], output: Output) -> ShownList[Any]:
     try:
         directory = running_cluster(name)
-        shown = only(fetch_status_in(directory), selectors)
+        shown = only(fetch_with_loads(directory), selectors)
     except NotRunningError as error:
         if name is None and (names := _names_of_groups()):
             hint = f"services here are in groups ({', '.join(names)}), which `quaestor peers` shows"
@@ -94,4 +95,4 @@ def tree(name: str | None, output: Output) -> None:
     # `quaestor status` does not need this.
     from quaestor_actors.cli.drawing.tree import tree_listing
 
-    output.show(lambda: tree_listing(fetch_status(name)))
+    output.show(lambda: tree_listing(fetch_with_loads(running_cluster(name))))

@@ -22,6 +22,7 @@ from quaestor_actors.cli.asking.hosts import (
     why_not,
     without_others,
 )
+from quaestor_actors.cli.asking.loads import add_loads
 from quaestor_actors.cli.asking.measurements import Measurements
 from quaestor_actors.cli.asking.member_log import FIRST_LINES, MemberLog
 from quaestor_actors.cli.asking.selection import only
@@ -132,9 +133,8 @@ class TopTerminal:
         except NotRunningError as error:
             shown = without_others(directory, error)
             trouble = (f"this host alone answers, without the others: {error}",)
-        shown = only(shown, self._selectors)
-        measured = self._measurements.measure(directory, shown)
-        return shown, replace(measured, trouble=(*trouble, *measured.trouble))
+        shown = add_loads(directory, only(shown, self._selectors))
+        return shown, replace(self._measurements.measure(shown), trouble=trouble)
 
     def _take(self, answer: tuple[ClusterStatus, Measured] | QuaestorError) -> None:
         """Show the result of a look."""

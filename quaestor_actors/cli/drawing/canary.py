@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from quaestor_actors.actors.messages.view import LoadView, MemberView, TreeView, loads_of_members
 from quaestor_actors.cli.drawing.listing import Column, Tier, table_lines
-from quaestor_actors.cli.drawing.status import members_in_order
+from quaestor_actors.cli.drawing.status import errors_column, members_in_order
 from quaestor_actors.cli.drawing.text import NOTHING
 from quaestor_actors.cli.drawing.top import decimal
 from quaestor_actors.core.agent.rolling import CHANGED
@@ -39,6 +39,8 @@ class Side:
     """New processes of these members since then, but not the first one with the configuration of the canary."""
     load: float | None
     """The mean of those members that the balancer offers; None: it offers none."""
+    error_rate: float | None
+    """The mean of those members that have had calls lately; None: none has."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,7 +81,6 @@ def _side(
     assert tree.change is not None  # noqa: S101 - a canary runs
     members = [each for each in members_in_order(tree) if _agent_of(each) == agent and each.is_changed == is_canary]
     counts = [_count(each, events) for each in members]
-    known = list(loads_of_members(members, loads).values())
     return Side(
         agent=agent,
         host=host,
@@ -89,8 +90,13 @@ def _side(
         serving=sum(each.state == "serving" for each in members),
         failures=sum(each.failures for each in counts),
         restarts=sum(each.restarts for each in counts),
-        load=sum(known) / len(known) if known else None,
+        load=_mean(list(loads_of_members(members, loads).values())),
+        error_rate=_mean([each.error_rate for each in members if each.error_rate is not None]),
     )
+
+
+def _mean(values: Sequence[float]) -> float | None:
+    return sum(values) / len(values) if values else None
 
 
 def _agent_of(member: MemberView) -> str:
@@ -129,6 +135,7 @@ def side_documents(found: Iterable[Side]) -> list[dict[str, Any]]:
             "failures": each.failures,
             "restarts": each.restarts,
             "load": each.load,
+            "error_rate": each.error_rate,
         }
         for each in found
     ]
@@ -141,6 +148,7 @@ _COLUMNS: tuple[Column[Side], ...] = (
     Column(title="FAILURES", text=lambda one: str(one.failures)),
     Column(title="RESTARTS", text=lambda one: str(one.restarts), tier=Tier.SMALL),
     Column(title="LOAD", text=lambda one: decimal(one.load)),
+    replace(errors_column(lambda one: one.error_rate), tier=Tier.MINI, is_telling=None),
     Column(
         title="MEMBERS",
         text=lambda one: named(one.members) if one.members else f"none of {one.agent}",

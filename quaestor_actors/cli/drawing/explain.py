@@ -8,7 +8,15 @@ from dataclasses import asdict, dataclass
 from datetime import tzinfo
 from typing import Any
 
-from quaestor_actors.actors.messages.view import ActorView, AgentView, ConfigurationView, HostView, MemberView, TreeView
+from quaestor_actors.actors.messages.view import (
+    ActorView,
+    AgentView,
+    ConfigurationView,
+    HostView,
+    MemberView,
+    TreeView,
+    describe_error_rate,
+)
 from quaestor_actors.cli.advice import quaestor
 from quaestor_actors.cli.drawing.changes import change_document, change_lines
 from quaestor_actors.cli.drawing.events import colour_of_event, event_columns, event_document, state_text, why_text
@@ -155,7 +163,7 @@ def _title(known: Explained) -> Line:
         return (
             (f"{on_host(one.member, known.host_name)}: ", None),
             (words(one.shown_state), colour_of_state(one.shown_state)),
-            (f" for {age(known.now - one.since)}", None),
+            (f" for {age(known.now - one.shown_since)}", None),
         )
     phase = known.agent.phase
     return (
@@ -183,6 +191,7 @@ def _member_facts(known: Explained, one: MemberView) -> list[tuple[str, str]]:
         ("process", _process(known, one)),
         ("restarts", _restarts(known, one)),
         ("check", (one.check or "no result yet") + failed_checks),
+        *([] if one.error_rate is None else [("errors", f"{describe_error_rate(one.error_rate)} of its recent calls")]),
         *([("beside it", one.beside)] if one.beside else []),
         *_change_facts(known),
         *rejection_facts(known.clients),
@@ -246,10 +255,12 @@ def _agent_facts(known: Explained) -> list[tuple[str, str]]:
         facts.append(("supervisor", f"{words(supervisor.state)}, {pid}, restarts: {supervisor.restarts}"))
     facts.append(("restarts", _intensity(known)))
     # Members that serve come last: they matter least here.
-    ordered = sorted(known.members, key=lambda one: one.state == "serving")
+    ordered = sorted(known.members, key=lambda one: (one.shown_state == "serving", -(one.error_rate or 0.0)))
     for number, one in enumerate(ordered[:_MOST_MEMBERS]):
         label = "" if number else "members"
-        facts.append((label, f"{one.member} {words(one.state)} for {age(known.now - one.since)}: {why(one, agent)}"))
+        state = f"{words(one.shown_state if one.job is None else one.state)} for {age(known.now - one.shown_since)}"
+        errors = "" if one.error_rate is None else f", errors {describe_error_rate(one.error_rate)}"
+        facts.append((label, f"{one.member} {state}{errors}: {why(one, agent)}"))
     if len(ordered) > _MOST_MEMBERS:
         facts.append(("", f"and {len(ordered) - _MOST_MEMBERS} more"))
     return facts

@@ -6,11 +6,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import tzinfo
 
-from quaestor_actors.actors.messages.view import LoadView
+from quaestor_actors.actors.messages.view import EJECTED, LoadView, describe_error_rate
 from quaestor_actors.cli.drawing.events import event_columns, event_document
 from quaestor_actors.cli.drawing.explain import MOST_EVENTS, event_lines, labelled
 from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION, ShownList
 from quaestor_actors.cli.drawing.registry import RegistryEntry
+from quaestor_actors.cli.drawing.text import moment_or_none
 from quaestor_actors.cli.drawing.xds import XdsClientRow, client_document, rejection_facts
 from quaestor_actors.core.event import Event
 
@@ -45,7 +46,8 @@ def service_listing(
     title = f"service {known.service}: {_counted(len(known.entries), 'location')}"
     if known.clients:
         title += f", {_counted(len(known.clients), 'xDS client')}"
-    locations = [_location_text(each, known.loads) for each in known.entries[:MOST_LOCATIONS]]
+    entries = sorted(known.entries, key=lambda each: _weigh_errors(known.loads.get(each.location.address)))
+    locations = [_location_text(each, known.loads) for each in entries[:MOST_LOCATIONS]]
     if (rest := len(known.entries) - MOST_LOCATIONS) > 0:
         locations.append(f"and {rest} more: quaestor registry list")
     if not locations:
@@ -67,11 +69,19 @@ def _counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
+def _weigh_errors(view: LoadView | None) -> tuple[bool, float]:
+    """Return the key of an order in which ejected locations come first, and then those that fail the most calls."""
+    return (True, 0.0) if view is None else (view.ejected_at is None, -(view.error_rate or 0.0))
+
+
 def _location_text(entry: RegistryEntry, loads: Mapping[str, LoadView]) -> str:
     address = entry.location.address
-    view = loads.get(address)
-    load = "" if view is None or view.load is None else f", load {view.load:.2f}"
-    return f"{address} ({entry.owner}){'' if view is None else f': {view.standing}{load}'}"
+    if (view := loads.get(address)) is None:
+        return f"{address} ({entry.owner})"
+    load = "" if view.load is None else f", load {view.load:.2f}"
+    errors = "" if view.error_rate is None else f", errors {describe_error_rate(view.error_rate)}"
+    state, why = (view.standing, "") if view.ejected_at is None else (EJECTED, f": {view.ejection}")
+    return f"{address} ({entry.owner}): {state}{load}{errors}{why}"
 
 
 def _document(known: ExplainedService) -> dict[str, object]:
@@ -91,5 +101,14 @@ def _document(known: ExplainedService) -> dict[str, object]:
         "output": [],
         "output_path": None,
         "locations": [each.location.address for each in known.entries],
+        "errors": [
+            {
+                "address": each.address,
+                "error_rate": each.error_rate,
+                "ejected_at": moment_or_none(each.ejected_at),
+                "ejection": each.ejection,
+            }
+            for each in known.loads.values()
+        ],
         "clients": [client_document(each, known.now) for each in known.clients],
     }

@@ -95,6 +95,8 @@ class Column(Generic[Row]):
     colour: Callable[[Row], Colour | None] | None = None
     is_telling: Callable[[Row], bool] | None = None
     """The form `table` omits the column unless this is true for a row; None: the column is never omitted."""
+    is_last_in_tsv: bool = False
+    """It is newer than the columns after it, whose places programs know."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -118,8 +120,8 @@ def document_of(listing: ShownList[Any]) -> Mapping[str, Any]:
     return listing.document() if callable(listing.document) else listing.document
 
 
-_SERVING = frozenset({"serving", "running", "succeeded", "SERVING", "here", "joined"})
-_FAILED = frozenset({"failed", "crashed", "gave_up", "NOT_SERVING", "unreachable", "lost", "missed"})
+_SERVING = frozenset({"serving", "running", "succeeded", "SERVING", "here", "joined", "restored"})
+_FAILED = frozenset({"failed", "crashed", "gave_up", "NOT_SERVING", "unreachable", "lost", "missed", "ejected"})
 _AT_REST = frozenset({"stopped", "done", "idle", "paused"})
 
 
@@ -259,6 +261,7 @@ def wide_lines(columns: Sequence[Column[Any]], rows: Sequence[Any], *, has_colou
 
 def tsv_lines(columns: Sequence[Column[Any]], rows: Sequence[Any]) -> list[str]:
     r"""Return the header and a line for each row, all columns, separated by tabs; `\` escapes unprintable letters."""
+    columns = sorted(columns, key=lambda column: column.is_last_in_tsv)
     lines = ["\t".join(column.title for column in columns)]
     for row in rows:
         values = ((column.exact or column.text)(row) for column in columns)

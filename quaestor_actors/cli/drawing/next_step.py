@@ -21,10 +21,10 @@ def why(one: MemberView, agent: AgentView | None) -> str:
     """Return the reason of a member's state for people; one that waits for other agents says so."""
     if one.state == "pending" and agent is not None and agent.waits_for:
         return f"waits for {', '.join(agent.waits_for)}"
-    return one.reason
+    return one.ejection or one.reason
 
 
-def what_next(  # noqa: PLR0911 - a table
+def what_next(  # noqa: C901, PLR0911 - a table
     one: MemberView, agent: AgentView, now: float, *, host: str = "", when: Callable[[float], str] | None = None
 ) -> str:
     """Return what happens next to a member if the operator does nothing, and when.
@@ -41,6 +41,8 @@ def what_next(  # noqa: PLR0911 - a table
     match one.state:
         case "stopped" | "serving" if one.job is not None:
             return _next_run(one.member, one.job, host, when)
+        case "serving" if one.ejected_at is not None:
+            return "it gets a few calls from time to time, and its full share when they succeed"
         case "unknown":
             return "known again when its supervisor answers; one that hangs is replaced"
         case "pending":
@@ -71,7 +73,7 @@ def advice(one: MemberView, agent: AgentView, now: float, *, host: str = "") -> 
         return []
     name = on_host(one.member, host)
     known = remedy(found[0].why if found else cause(one.last_failure), agent.agent)
-    lines = [f"it serves again; if it fails once more: {known}" if one.state == "serving" and not one.job else known]
+    lines = [f"it serves again; if it fails once more: {known}" if one.shown_state == "serving" else known]
     if one.incarnation:
         lines.append(f"see everything that it has written: {quaestor('logs', name)}")
     if one.job is not None:

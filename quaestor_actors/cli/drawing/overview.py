@@ -17,6 +17,7 @@ from quaestor_actors.actors.messages.view import (
     LoadView,
     MemberView,
     TreeView,
+    add_errors,
     loads_of_members,
 )
 from quaestor_actors.cli.drawing.changes import change_document, first_settling, trial_counts
@@ -206,9 +207,26 @@ def _usage(seen: SeenHost) -> Document:
     if seen.measurement is None or seen.view.tree is None:
         return {}
     loads = loads_of_members(seen.view.tree.members, seen.measurement.loads)
+    members = {each.member: each for each in add_errors(seen.view.tree.members, seen.measurement.loads)}
     return {
-        on_host(name, seen.view.name): {"cpu_percent": cpu, "memory_bytes": size, "load": loads.get(name)}
+        on_host(name, seen.view.name): {
+            "cpu_percent": cpu,
+            "memory_bytes": size,
+            "load": loads.get(name),
+            **_errors(members.get(name)),
+        }
         for name, cpu, size in seen.measurement.members
+    }
+
+
+def _errors(view: MemberView | LoadView | None) -> Document:
+    if view is None:
+        return {"error_rate": None, "ejected_at": None, "ejection": ""}
+    return {
+        # Smaller changes would be news for every page.
+        "error_rate": None if view.error_rate is None else round(view.error_rate, 3),
+        "ejected_at": moment_or_none(view.ejected_at),
+        "ejection": view.ejection,
     }
 
 
@@ -234,6 +252,7 @@ def _locations(seen: SeenHost) -> Document:
             "capacity": each.capacity,
             "requests_per_s": _rate(started.get(_key(each)), each.started_requests, period_s),
             "weight": None if each.weight is None else round(each.weight, 2),
+            **_errors(each),
         }
         for each in measurement.loads
         if each.address in members
@@ -295,7 +314,8 @@ def _problems(seen: SeenHost, now: float) -> Iterator[Document]:
     if not view.is_current or tree is None:
         yield _silence(view)
         return
-    for trouble in troubles_of(members_in_order(tree), tree.agents, host=view.name):
+    members = add_errors(members_in_order(tree), () if seen.measurement is None else seen.measurement.loads)
+    for trouble in troubles_of(members, tree.agents, host=view.name):
         yield _problem(
             "warning" if trouble.is_over else "error",
             f"{trouble.names} {trouble.what}",

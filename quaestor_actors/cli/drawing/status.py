@@ -7,8 +7,8 @@ A host itself reports the members of a silent supervisor in that way.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import asdict, dataclass, fields, replace
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, fields, replace
 from functools import partial
 from typing import Any
 
@@ -19,9 +19,12 @@ from quaestor_actors.actors.messages.view import (
     ConfigurationView,
     CoordinationView,
     HostView,
+    LoadView,
     MemberView,
     RegistryView,
     TreeView,
+    add_errors,
+    describe_error_rate,
 )
 from quaestor_actors.cli.drawing import jobs
 from quaestor_actors.cli.drawing.changes import ON_TRIAL, change_document, change_lines
@@ -36,7 +39,7 @@ from quaestor_actors.cli.drawing.listing import (
     state_column,
 )
 from quaestor_actors.cli.drawing.next_step import LATELY_S, why
-from quaestor_actors.cli.drawing.text import age, moment, moment_or_none, number, words
+from quaestor_actors.cli.drawing.text import NOTHING, age, moment, moment_or_none, number, words
 from quaestor_actors.cli.drawing.troubles import Trouble, by_weight, troubles_of
 from quaestor_actors.core.hosts.selector import by_number, choose, expanded, named, on_host, split
 from quaestor_actors.core.operator.remedies import store_remedy
@@ -45,6 +48,11 @@ IN_MEMORY = "memory"
 """The store of a registry that no other machine shares."""
 
 MARK = "!"
+
+NO_LOADS = "balancer: does not answer, so loads and error rates may be missing"
+
+NOTABLE_ERROR_RATE = 0.001
+"""A table has a column for error rates if one of them is so high."""
 
 _OF_MEMBER = tuple(each.name for each in fields(MemberView))
 
@@ -77,6 +85,10 @@ class ClusterStatus:
     """The members that the user has asked for; none: all."""
     refused: tuple[str, ...] = ()
     """What is wrong with the changed files of this host; none: they can be used."""
+    loads: Mapping[str, Sequence[LoadView]] = field(default_factory=dict)
+    """What the balancers know of each host's members, by host; none: they were not asked."""
+    lacks_loads: bool = False
+    """A balancer has not answered."""
 
     @property
     def title(self) -> str:
@@ -108,6 +120,21 @@ class HostMember:
             return _why(self.member, () if self.host.tree is None else self.host.tree.agents)
         silence = "does not answer" if self.host.state in {"joined", "here"} else f"is {words(self.host.state)}"
         return f"{self.host.name} {silence}; was {words(self.member.state)}"
+
+
+def with_loads(
+    status: ClusterStatus, loads: Mapping[str, Sequence[LoadView]], *, is_complete: bool = True
+) -> ClusterStatus:
+    """Return a status with the loads of each host, and with the errors of the members that follow from them."""
+
+    def completed(tree: TreeView, host: str) -> TreeView:
+        return replace(tree, members=add_errors(tree.members, loads.get(host, ())))
+
+    hosts = tuple(
+        host if host.tree is None else replace(host, tree=completed(host.tree, host.name)) for host in status.hosts
+    )
+    tree = completed(status.tree, status.own_host)
+    return replace(status, tree=tree, hosts=hosts, loads=loads, lacks_loads=not is_complete)
 
 
 def part_of(status: ClusterStatus, selectors: Sequence[str]) -> tuple[ClusterStatus, list[str]]:
@@ -220,6 +247,24 @@ def member_state_column(state: Callable[[Row], tuple[MemberView, str]], now: flo
     return replace(column, exact=lambda row: state(row)[1])
 
 
+def member_since_column(since: Callable[[Row], tuple[MemberView, float]], now: float, *, tier: Tier) -> Column[Row]:
+    """Return the column of how long a member has had the state of `member_state_column`."""
+    for_people = since_column(lambda row: since(row)[0].ejected_at or since(row)[1], now, tier=tier)
+    return replace(for_people, exact=lambda row: moment(since(row)[1]))
+
+
+def errors_column(error_rate: Callable[[Row], float | None]) -> Column[Row]:
+    """Return the column of an error rate. A table has it only if calls fail, and programs get a number up to 1."""
+    return Column(
+        title="ERRORS",
+        text=lambda row: NOTHING if (rate := error_rate(row)) is None else describe_error_rate(rate),
+        exact=lambda row: NOTHING if (rate := error_rate(row)) is None else f"{rate:.4f}",
+        tier=Tier.SMALL,
+        is_telling=lambda row: (error_rate(row) or 0.0) >= NOTABLE_ERROR_RATE,
+        is_last_in_tsv=True,
+    )
+
+
 def counted_state(member: MemberView) -> str:
     """Return the state under which a summary counts a member: `done` for one that has completed."""
     return "done" if member.completed and member.job is None else member.shown_state
@@ -228,7 +273,8 @@ def counted_state(member: MemberView) -> str:
 def _why(member: MemberView, agents: Iterable[AgentView]) -> str:
     # Only the reason of a member that waits needs its agent, and there may be thousands of members.
     if member.state != "pending":
-        return f"{member.reason}; {member.beside}" if member.beside else member.reason
+        reason = member.ejection or member.reason
+        return f"{reason}; {member.beside}" if member.beside else reason
     return why(member, next((agent for agent in agents if agent.agent == member.member.rpartition("/")[0]), None))
 
 
@@ -236,18 +282,19 @@ def _columns(now: float, agents: Sequence[AgentView]) -> tuple[Column[MemberView
     return (
         Column(title="MEMBER", text=lambda one: one.member),
         member_state_column(lambda one: (one, one.state), now),
-        since_column(lambda one: one.since, now, tier=Tier.SMALL),
+        member_since_column(lambda one: (one, one.since), now, tier=Tier.SMALL),
         Column(title="PID", text=lambda one: number(one.pid), tier=Tier.FULL),
         Column(title="HOST", text=lambda one: one.host, tier=Tier.WIDE),
         Column(title="PORT", text=lambda one: number(one.port), tier=Tier.FULL),
         Column(title="RESTARTS", text=lambda one: str(one.restarts), tier=Tier.FULL),
         Column(title="INCARNATION", text=lambda one: str(one.incarnation), tier=Tier.WIDE),
+        errors_column(lambda one: one.error_rate),
         Column(
             title="WHY",
             text=lambda one: _why(one, agents),
             exact=lambda one: one.reason,
             takes_rest=True,
-            beginning=lambda one: cause(one.reason),
+            beginning=lambda one: cause(one.ejection or one.reason),
         ),
     )
 
@@ -257,12 +304,13 @@ def _columns_of_hosts(now: float) -> tuple[Column[HostMember], ...]:
         Column(title="MEMBER", text=lambda one: one.member.member),
         Column(title="HOST", text=lambda one: one.host.name),
         member_state_column(lambda one: (one.member, one.state), now),
-        since_column(lambda one: one.since, now, tier=Tier.SMALL),
+        member_since_column(lambda one: (one.member, one.since), now, tier=Tier.SMALL),
         Column(title="PID", text=lambda one: number(one.member.pid), tier=Tier.FULL),
         Column(title="ADDRESS", text=lambda one: one.member.host, tier=Tier.WIDE),
         Column(title="PORT", text=lambda one: number(one.member.port), tier=Tier.FULL),
         Column(title="RESTARTS", text=lambda one: str(one.member.restarts), tier=Tier.FULL),
         Column(title="INCARNATION", text=lambda one: str(one.member.incarnation), tier=Tier.WIDE),
+        errors_column(lambda one: one.member.error_rate),
         Column(title="WHY", text=lambda one: one.reason, takes_rest=True, beginning=lambda one: cause(one.reason)),
     )
 
@@ -279,7 +327,7 @@ def _head(status: ClusterStatus) -> tuple[str, ...]:
     if status.launcher_pid is None:
         lines.append(killed_launcher_line(status.launch_command))
     lines += change_lines(tree.change, tree.agents, status.now, status.refused)
-    return (*lines, *tree_lines(tree, status.now), *unclaimed_lines(tree.coordination))
+    return (*lines, *tree_lines(tree, status.now), *unclaimed_lines(tree.coordination), *_balancer_lines(status))
 
 
 def _head_of_hosts(status: ClusterStatus) -> tuple[str, ...]:
@@ -305,7 +353,11 @@ def _head_of_hosts(status: ClusterStatus) -> tuple[str, ...]:
             refused = () if is_elsewhere else status.refused
             found = change_lines(host.tree.change, host.tree.agents, status.now, refused, is_elsewhere=is_elsewhere)
             lines += [f"{host.name}: {line}" for line in (*found, *tree_lines(host.tree, status.now))]
-    return (*lines, *unclaimed_lines(_coordination(status)))
+    return (*lines, *unclaimed_lines(_coordination(status)), *_balancer_lines(status))
+
+
+def _balancer_lines(status: ClusterStatus) -> list[str]:
+    return [NO_LOADS] if status.lacks_loads else []
 
 
 def killed_launcher_line(launch_command: str) -> str:
@@ -591,6 +643,7 @@ def member_document(member: MemberView, now: float) -> dict[str, Any]:
         "recycle_at": moment_or_none(member.recycle_at),
         "failed_at": moment_or_none(member.failed_at),
         "failing_since": moment_or_none(member.failing_since),
+        "ejected_at": moment_or_none(member.ejected_at),
     }
     # As `asdict`, which takes ten times as long: it looks for records within the values.
     values = {name: getattr(member, name) for name in _OF_MEMBER}

@@ -7,14 +7,16 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from typing import Any
 
-from quaestor_actors.actors.messages.view import LoadView, MemberView, loads_of_members
+from quaestor_actors.actors.messages.view import MemberView, loads_of_members
 from quaestor_actors.adapters.members.session_usage import Usage
 from quaestor_actors.cli.drawing.folding import cause
-from quaestor_actors.cli.drawing.listing import Column, ShownList, Tier, document_of, since_column
+from quaestor_actors.cli.drawing.listing import Column, ShownList, Tier, document_of
 from quaestor_actors.cli.drawing.status import (
     ClusterStatus,
     counted_state,
+    errors_column,
     has_failed_lately,
+    member_since_column,
     member_state_column,
     members_in_order,
     members_of_hosts,
@@ -23,7 +25,7 @@ from quaestor_actors.cli.drawing.status import (
 from quaestor_actors.cli.drawing.text import NOTHING, number
 
 _WORST_FIRST = (
-    *("failed", "unknown", "backing_off", "degraded", "starting", "pending", "draining", "stopping"),
+    *("failed", "unknown", "backing_off", "degraded", "ejected", "starting", "pending", "draining", "stopping"),
     *("drained", "stopped", "paused", "serving", "running", "idle", "done"),
 )
 _UNITS = (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10))
@@ -61,8 +63,6 @@ class Measured:
 
     usages: Mapping[int, Usage]
     """Of the members on this host, by pid."""
-    loads: Mapping[str, tuple[LoadView, ...]]
-    """Known to the balancer of each host, by host; if the cluster has a single host, its name is empty."""
     machine: MachineLoad
     trouble: tuple[str, ...] = ()
     """Failed measurements, for people."""
@@ -98,7 +98,7 @@ def top_listing(status: ClusterStatus, measured: Measured, order: SortBy = SortB
 
 def _rows(status: ClusterStatus, measured: Measured) -> list[TopRow]:
     trees = {host.name: host.tree for host in status.hosts if host.tree is not None} or {"": status.tree}
-    loads = {host: loads_of_members(tree.members, measured.loads.get(host, ())) for host, tree in trees.items()}
+    loads = {host: loads_of_members(tree.members, status.loads.get(host, ())) for host, tree in trees.items()}
     if status.hosts:
         return [
             TopRow(
@@ -119,7 +119,7 @@ def _rows(status: ClusterStatus, measured: Measured) -> list[TopRow]:
             host="",
             state=member.state,
             since=member.since,
-            reason=member.reason,
+            reason=member.ejection or member.reason,
             **_usage(member, measured.usages),
             load=loads[""].get(member.member),
             has_failed_lately=has_failed_lately(member, status.now),
@@ -157,7 +157,7 @@ def _columns(now: float) -> tuple[Column[TopRow], ...]:
         Column(title="MEMBER", text=lambda row: row.member.member),
         Column(title="HOST", text=lambda row: row.host or NOTHING, is_telling=lambda row: bool(row.host)),
         member_state_column(lambda row: (row.member, row.state), now),
-        since_column(lambda row: row.since, now, tier=Tier.CONDENSED),
+        member_since_column(lambda row: (row.member, row.since), now, tier=Tier.CONDENSED),
         Column(title="CPU%", text=lambda row: decimal(row.cpu_percent, digits=1)),
         Column(
             title="MEM",
@@ -166,6 +166,7 @@ def _columns(now: float) -> tuple[Column[TopRow], ...]:
             tier=Tier.SMALL,
         ),
         Column(title="LOAD", text=lambda row: decimal(row.load), tier=Tier.CONDENSED),
+        errors_column(lambda row: row.member.error_rate),
         Column(title="PID", text=lambda row: number(row.member.pid), tier=Tier.FULL),
         Column(title="RESTARTS", text=lambda row: str(row.member.restarts), tier=Tier.FULL),
         Column(title="WHY", text=lambda row: row.reason, takes_rest=True, beginning=lambda row: cause(row.reason)),

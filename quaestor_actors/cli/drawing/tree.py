@@ -120,11 +120,11 @@ def _member(member: MemberView, joints: str, parent: str) -> Node:
         name=member.member,
         parent=parent,
         state=member.shown_state,
-        since=member.since,
+        since=member.shown_since,
         pid=member.pid,
         port=member.port,
         restarts=member.restarts,
-        reason=member.reason,
+        reason=member.ejection or member.reason,
     )
 
 

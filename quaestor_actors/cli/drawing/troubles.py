@@ -77,9 +77,8 @@ def troubles_of(members: Iterable[MemberView], agents: Iterable[AgentView], *, h
         if agent not in by_name or (state := _trouble(one, by_name[agent])) is None:
             continue
         what, why = state
-        kind = (
-            _JOB if one.job is not None and one.state != UNKNOWN else one.state if one.state in _UP | _GIVEN_UP else ""
-        )
+        shown = one.state if one.job is not None else one.shown_state
+        kind = _JOB if one.job is not None and shown != UNKNOWN else shown if shown in _UP | _GIVEN_UP else ""
         found.setdefault((agent, _NUMBERS.sub("", why), kind), []).append((on_host(one.member, host), what, why))
     troubles = [
         Trouble(
@@ -150,7 +149,7 @@ def lacking(one: MemberView, agent: AgentView) -> str:
     return agent.reason if is_so else ""
 
 
-def _trouble(one: MemberView, agent: AgentView) -> tuple[str, str] | None:  # noqa: PLR0911 - a table
+def _trouble(one: MemberView, agent: AgentView) -> tuple[str, str] | None:  # noqa: C901, PLR0911 - a table
     """Return what a member does instead of serving, and why; None: it is well, or ended on purpose."""
     why = cause(one.last_failure or one.reason)
     match one.state:
@@ -170,6 +169,8 @@ def _trouble(one: MemberView, agent: AgentView) -> tuple[str, str] | None:  # no
             return _failures(one), why
         case "stopped" | "drained":
             return None
+        case "serving" if one.ejected_at is not None:
+            return f"ejected at {clock_time(one.ejected_at)}", one.ejection
         case "serving":
             # If one restart has helped, the mark is enough.
             is_new = one.failures > 1

@@ -16,6 +16,7 @@ from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.event_log import ClusterEvents
 from quaestor_actors.cli.advice import quaestor
 from quaestor_actors.cli.asking.hosts import ask_hosts, fetch_status_in, hosts_of, why_not
+from quaestor_actors.cli.asking.loads import add_loads, fetch_with_loads
 from quaestor_actors.cli.asking.peers import ask_groups
 from quaestor_actors.cli.asking.records import logs_in
 from quaestor_actors.cli.drawing.explain import Explained, ExplainedActor, actor_listing, actor_of, explain_listing
@@ -107,7 +108,6 @@ def group_list(who: str, error: QuaestorError, width: Width = Width()) -> ShownL
 
 def _find_service(directory: Path, who: str) -> ExplainedService | None:
     """Return what is known of a service; None: it has no location, and no xDS client follows it."""
-    from quaestor_actors.actors.messages.operator import LoadsReply, LoadsRequest
     from quaestor_actors.cli.asking.registry import ask_contents
     from quaestor_actors.cli.asking.xds_clients import ask_xds_clients
     from quaestor_actors.cli.drawing.explain_service import ExplainedService
@@ -116,11 +116,11 @@ def _find_service(directory: Path, who: str) -> ExplainedService | None:
     found = ask_contents(directory).entries
     services = [resource_name(each.location.scope, each.location.service_name) for each in found]
     entries = tuple(each for each, service in zip(found, services, strict=True) if service == who)
-    clients = ask_xds_clients(directory, fetch_status_in(directory), (who,)).rows
+    shown = fetch_status_in(directory)
+    clients = ask_xds_clients(directory, shown, (who,)).rows
     if not entries and not clients:
         return None
-    _, answers = ask_hosts(directory, LoadsRequest(request_id=""))
-    loads = [load for reply in answers.values() if isinstance(reply, LoadsReply) for load in reply.loads]
+    loads = [load for of_host in add_loads(directory, shown).loads.values() for load in of_host]
     # A load has no scope, and a server may have services of several names.
     names = {entry.location.service_name for entry in entries}
     return ExplainedService(
@@ -173,7 +173,7 @@ def find_out(directory: Path, who: str) -> Explained | ExplainedActor:
         ConflictError: it has nothing of that name, or several other hosts have one.
         OperationError: the host has never answered.
     """
-    shown = fetch_status_in(directory)
+    shown = fetch_with_loads(directory)
     who, host = _choose(hosts_of(shown), who, shown.own_host)
     if host.tree is None:
         raise OperationError(f"nothing is known of {why_not(host)}")

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from quaestor_actors.cli.asking.hosts import fetch_status_in
+from quaestor_actors.cli.asking.loads import add_loads
 from quaestor_actors.cli.asking.measurements import Measurements
 from quaestor_actors.cli.asking.selection import only
 from quaestor_actors.cli.drawing.listing import ShownList
@@ -26,4 +27,4 @@ def top_list(directory: Path, selectors: Sequence[str]) -> ShownList[TopRow]:
     shown, measurements = only(fetch_status_in(directory), selectors), Measurements()
     measurements.begin(shown)
     time.sleep(PERIOD_S)
-    return top_listing(shown, measurements.measure(directory, shown))
+    return top_listing(add_loads(directory, shown), measurements.measure(shown))

@@ -7,8 +7,10 @@ import { byName, now, setClock } from "./text.js";
  *   next: string, pid: number | null, address: string | null, restarts: number, failed_at: string | null,
  *   last_failure: string, is_changed: boolean}} Member
  * @typedef {{cpu_percent: number | null, memory_bytes: number | null, load: number | null}} Usage
- * @typedef {{service: string, address: string, member: string, standing: string, reason: string, load: number | null,
- *   requests: number | null, capacity: number | null, requests_per_s: number | null, weight: number | null}} Location
+ * @typedef {{error_rate: number | null, ejected_at: string | null, ejection: string}} Errors
+ * @typedef {Errors & {service: string, address: string, member: string, standing: string, reason: string,
+ *   load: number | null, requests: number | null, capacity: number | null, requests_per_s: number | null,
+ *   weight: number | null}} Location
  * @typedef {{number: number, result: string, reason: string, at: string, by: string, how: string,
  *   former: number | null, canary: string, differs: string, step: string, agents: string[], affected: number,
  *   changed: number, settles_at: string | null}} Change
@@ -37,7 +39,7 @@ export const cluster = {
   problems: /** @type {Problem[]} */ ([]),
   groups: /** @type {Group[]} */ ([]),
   members: /** @type {Map<string, Member>} */ (new Map()),
-  usage: /** @type {Map<string, Usage>} */ (new Map()),
+  usage: /** @type {Map<string, Usage & Errors>} */ (new Map()),
   locations: /** @type {Map<string, Location>} */ (new Map()),
   /** The names of all members, in order. */
   names: /** @type {string[]} */ ([]),
@@ -98,6 +100,16 @@ export function toneOf(name) {
  */
 export function usageOf(name) {
   return cluster.members.get(name)?.pid ? cluster.usage.get(name) : undefined;
+}
+
+/**
+ * Return the state of a member for people, and its beginning. An ejected member serves, but gets few calls.
+ * @param {string} name
+ * @param {Member} member
+ */
+export function shownState(name, member) {
+  const since = member.state === "serving" && usageOf(name)?.ejected_at;
+  return since ? { state: "ejected", since } : member;
 }
 
 /** Return whether the token may change the cluster. */

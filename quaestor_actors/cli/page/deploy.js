@@ -5,7 +5,7 @@ import { get } from "./api.js";
 import { cluster, mayOperate, mean, membersWhere, usageOf } from "./cluster.js";
 import { byId, h, render } from "./dom.js";
 import { mark } from "./parts.js";
-import { age, clockTime, decimal, now, words } from "./text.js";
+import { age, clockTime, decimal, now, percent, words } from "./text.js";
 
 /**
  * @typedef {import("./cluster.js").Change} Change
@@ -122,6 +122,7 @@ function comparison({ host, change }) {
       `${members.filter(({ member }) => member.state === "serving").length} of ${members.length}`,
       decimal(members.filter(({ member }) => Date.parse(member.failed_at ?? "") > Date.parse(change.at)).length),
       decimal(mean(members.map(({ name }) => usageOf(name)?.load)), 2),
+      percent(mean(members.map(({ name }) => usageOf(name)?.error_rate))),
     ];
     return h(
       "tr",
@@ -130,7 +131,7 @@ function comparison({ host, change }) {
       numbers.map((text) => h("td", { class: "number" }, text)),
     );
   });
-  const headings = ["Configuration", "Serving", "Failed", "Load"].map((title, place) =>
+  const headings = ["Configuration", "Serving", "Failed", "Load", "Errors"].map((title, place) =>
     h("th", { scope: "col", class: place > 0 && "number" }, title),
   );
   return h(

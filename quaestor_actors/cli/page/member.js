@@ -3,12 +3,12 @@
 import { actionButton, answerButton, ask, confirmAndSend, send } from "./actions.js";
 import { get } from "./api.js";
 import { chart } from "./chart.js";
-import { cluster, mayOperate, membersWhere, OF_JOBS, onHost, toneOf, usageOf } from "./cluster.js";
+import { cluster, mayOperate, membersWhere, OF_JOBS, onHost, shownState, toneOf, usageOf } from "./cluster.js";
 import { byId, h, render } from "./dom.js";
 import { followLog } from "./log.js";
 import { focusRow } from "./members.js";
 import { mark, openMember, withCommands } from "./parts.js";
-import { age, clockTime, counted, decimal, mebibytes, words } from "./text.js";
+import { age, clockTime, counted, decimal, mebibytes, percent, words } from "./text.js";
 
 /** @typedef {import("./cluster.js").Member} Member */
 
@@ -124,21 +124,24 @@ export function showMember() {
  */
 function facts(known, member) {
   const { name } = known;
+  const shown = member && shownState(name, member);
   const head = h(
     "div",
     { class: "head" },
     h("h2", { id: "member-name", tabindex: -1 }, name),
-    member && h("p", { class: "state" }, mark(toneOf(name)), `${words(member.state)} for ${age(member.since)}`),
+    shown && h("p", { class: "state" }, mark(toneOf(name)), `${words(shown.state)} for ${age(shown.since)}`),
     h("button", { key: "close", type: "button", class: "quiet", onclick: closeMember }, "Close"),
   );
   if (!member) return [head, h("p", { class: "empty" }, "The cluster has no member of this name now.")];
   const process = [member.pid && `pid ${member.pid}`, member.address, counted(member.restarts, "restart")];
   const failure = member.reason.includes(member.last_failure) ? "" : `: ${member.last_failure}`;
+  const usage = usageOf(name);
   /** @type {[string, import("./dom.js").Child][]} */
   const lines = [
-    ["Why", member.reason],
+    ["Why", (shown?.state === "ejected" && usage?.ejection) || member.reason],
     ["What to do", cluster.problemOf.get(name)?.remedy && withCommands(cluster.problemOf.get(name)?.remedy ?? "")],
     ["Next", member.next],
+    ["Errors", typeof usage?.error_rate === "number" && `${percent(usage.error_rate)} of its recent calls`],
     ["Last failure", member.failed_at ? clockTime(member.failed_at) + failure : "none"],
     ["Process", process.filter(Boolean).join(" · ")],
   ];

@@ -1,15 +1,16 @@
 // The table of members: those with a problem first. The arrow keys move within it.
 
-import { cluster, membersWhere, toneOf, usageOf } from "./cluster.js";
+import { cluster, membersWhere, shownState, toneOf, usageOf } from "./cluster.js";
 import { byId, h, render } from "./dom.js";
-import { addressOf, loadBar, mark, memberLink, openMember } from "./parts.js";
+import { addressOf, errorsCell, loadBar, mark, memberLink, openMember } from "./parts.js";
 import { age, byName, decimal, mebibytes, NOTHING, words } from "./text.js";
 
 /**
  * @typedef {{name: string, member: import("./cluster.js").Member}} Row
  * @typedef {{id: string, title: string, isNumber?: boolean, value?: (row: Row) => number | string}} Column
  * @typedef {[name: string, member: Row["member"], usage: ReturnType<typeof usageOf>, tone: ReturnType<typeof toneOf>,
- *   since: string, reason: string, hasHosts: boolean, isOpen: boolean, isCurrent: boolean]} Facts Everything in a row.
+ *   since: string, reason: string, hasHosts: boolean, hasErrors: boolean, isOpen: boolean,
+ *   isCurrent: boolean]} Facts Everything in a row.
  */
 
 /** After a move of the pointer or a key, the rows keep their places for so long. */
@@ -24,7 +25,12 @@ const COLUMNS = [
   { id: "member", title: "Member", value: () => 0 },
   { id: "host", title: "Host", value: ({ member }) => member.cluster_host },
   { id: "state", title: "State", value: ({ name, member }) => RANKS[member.state === "done" ? "ok" : toneOf(name)] },
-  { id: "since", title: "For", isNumber: true, value: ({ member }) => -Date.parse(member.since) },
+  {
+    id: "since",
+    title: "For",
+    isNumber: true,
+    value: ({ name, member }) => -Date.parse(shownState(name, member).since),
+  },
   { id: "restarts", title: "Restarts", isNumber: true, value: ({ member }) => -member.restarts },
   { id: "cpu", title: "CPU %", isNumber: true, value: ({ name }) => -(usageOf(name)?.cpu_percent ?? -1) },
   {
@@ -34,6 +40,7 @@ const COLUMNS = [
     value: ({ name }) => -(usageOf(name)?.memory_bytes ?? -1),
   },
   { id: "load", title: "Load", isNumber: true, value: ({ name }) => -(usageOf(name)?.load ?? -1) },
+  { id: "errors", title: "Errors", isNumber: true, value: ({ name }) => -(usageOf(name)?.error_rate ?? -1) },
   { id: "why", title: "Why" },
 ];
 
@@ -55,7 +62,8 @@ export function showMembers() {
     current = places.has(openMember() ?? "") ? (openMember() ?? "") : (rows[0]?.name ?? "");
   }
   const hasHosts = cluster.hosts.length > 1;
-  const columns = COLUMNS.filter(({ id }) => hasHosts || id !== "host");
+  const hasErrors = cluster.names.some((name) => usageOf(name)?.error_rate);
+  const columns = COLUMNS.filter(({ id }) => (hasHosts || id !== "host") && (hasErrors || id !== "errors"));
   const open = openMember();
   render(byId("counts"), counts(rows));
   render(
@@ -67,7 +75,7 @@ export function showMembers() {
       h(
         "tbody",
         {},
-        rows.map((each) => row(each, hasHosts, each.name === open)),
+        rows.map((each) => row(each, hasHosts, hasErrors, each.name === open)),
       ),
     ),
     !rows.length && h("p", { class: "empty" }, filter.value ? "No member matches the filter." : "There is no member."),
@@ -85,7 +93,9 @@ export function focusRow(name) {
 function filtered() {
   const wanted = filter.value.toLowerCase().split(/\s+/).filter(Boolean);
   return membersWhere((member, name) =>
-    wanted.every((word) => `${name} ${words(member.state)} ${why(name, member)}`.toLowerCase().includes(word)),
+    wanted.every((word) =>
+      `${name} ${words(shownState(name, member).state)} ${why(name, member)}`.toLowerCase().includes(word),
+    ),
   );
 }
 
@@ -103,7 +113,10 @@ function sorted(rows) {
 function counts(rows) {
   /** @type {Map<string, number>} */
   const found = new Map();
-  for (const { member } of rows) found.set(member.state, (found.get(member.state) ?? 0) + 1);
+  for (const { name, member } of rows) {
+    const { state } = shownState(name, member);
+    found.set(state, (found.get(state) ?? 0) + 1);
+  }
   const inOrder = [...found].sort(
     ([one], [other]) => Number(other === "serving") - Number(one === "serving") || byName(one, other),
   );
@@ -145,14 +158,27 @@ function why(name, member) {
  * Return a row; the same view as last time if nothing in it has changed, which `render` then skips.
  * @param {Row} entry
  * @param {boolean} hasHosts
+ * @param {boolean} hasErrors
  * @param {boolean} isOpen
  */
-function row({ name, member }, hasHosts, isOpen) {
+function row({ name, member }, hasHosts, hasErrors, isOpen) {
   const tone = toneOf(name);
+  const lasted = age(shownState(name, member).since);
   // Hundreds of members start together, and their seconds would make the table flicker.
-  const since = tone === "ok" ? age(member.since).replace(/^\d+ s$/, "< 1 min") : age(member.since);
+  const since = tone === "ok" ? lasted.replace(/^\d+ s$/, "< 1 min") : lasted;
   /** @type {Facts} */
-  const facts = [name, member, usageOf(name), tone, since, why(name, member), hasHosts, isOpen, name === current];
+  const facts = [
+    name,
+    member,
+    usageOf(name),
+    tone,
+    since,
+    why(name, member),
+    hasHosts,
+    hasErrors,
+    isOpen,
+    name === current,
+  ];
   const last = drawn.get(member);
   if (last?.facts.every((each, place) => each === facts[place])) return last.view;
   const view = rowOf(facts);
@@ -161,7 +187,7 @@ function row({ name, member }, hasHosts, isOpen) {
 }
 
 /** @param {Facts} facts */
-function rowOf([name, member, usage, tone, since, reason, hasHosts, isOpen, isCurrent]) {
+function rowOf([name, member, usage, tone, since, reason, hasHosts, hasErrors, isOpen, isCurrent]) {
   const onclick = () => getSelection()?.isCollapsed && location.assign(addressOf(name));
   const onfocus = () => {
     current = name;
@@ -174,12 +200,13 @@ function rowOf([name, member, usage, tone, since, reason, hasHosts, isOpen, isCu
     { key: name, class: isOpen ? `${tone} open` : tone, onclick },
     h("th", { scope: "row", class: "member" }, memberLink(name, link, member.member), tag),
     hasHosts && h("td", { class: "host" }, member.cluster_host),
-    h("td", { class: "state" }, mark(tone), words(member.state)),
+    h("td", { class: "state" }, mark(tone), words(shownState(name, member).state)),
     h("td", { class: "since number" }, since),
     h("td", { class: member.restarts ? "restarts number" : "restarts number muted" }, decimal(member.restarts)),
     h("td", { class: "cpu number" }, decimal(usage?.cpu_percent, 1)),
     h("td", { class: "memory number" }, memory ?? NOTHING),
     h("td", { class: "load number" }, loadBar(usage?.load)),
+    hasErrors && errorsCell(usage?.error_rate),
     h("td", { class: "why", title: reason || null }, reason),
   );
 }

@@ -1,7 +1,7 @@
 // Small views that several panels use.
 
 import { h } from "./dom.js";
-import { decimal } from "./text.js";
+import { decimal, percent } from "./text.js";
 
 /**
  * Return the sign of a tone. The text beside it says the same.
@@ -46,6 +46,14 @@ export function memberLink(name, props = {}, text = name) {
 export function loadBar(load) {
   const bar = typeof load === "number" && h("span", { key: "bar", class: load >= 1 ? "bar warn" : "bar", part: load });
   return h("span", { class: "load" }, bar, h("span", { key: "number" }, decimal(load, 2)));
+}
+
+/**
+ * Return the cell of an error rate.
+ * @param {number | null | undefined} rate
+ */
+export function errorsCell(rate) {
+  return h("td", { class: rate ? "errors number" : "errors number muted" }, percent(rate));
 }
 
 /**

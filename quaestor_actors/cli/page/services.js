@@ -2,7 +2,7 @@
 
 import { cluster, mean, membersWhere, sum, toneOf } from "./cluster.js";
 import { byId, h, render } from "./dom.js";
-import { loadBar, mark, memberLink } from "./parts.js";
+import { errorsCell, loadBar, mark, memberLink } from "./parts.js";
 import { age, byName, counted, decimal, NOTHING, words } from "./text.js";
 
 /**
@@ -19,6 +19,7 @@ const COLUMNS = [
   ["rate number", "Requests/s"],
   ["running number", "Running"],
   ["load number", "Load"],
+  ["errors number", "Errors"],
   ["weight number", "Weight"],
   ["share number", "Share"],
   ["why", "Address"],
@@ -85,7 +86,7 @@ export function showServices() {
  */
 function service(name, places, isOpen) {
   const locations = places.flatMap(({ location }) => location ?? []);
-  const offered = locations.filter((each) => each.standing === "offered").length;
+  const offered = locations.filter((each) => each.standing === "offered" && !each.ejected_at).length;
   const total = (/** @type {"requests" | "capacity" | "requests_per_s" | "weight"} */ field) =>
     sum(locations.map((each) => each[field]));
   const onclick = () => {
@@ -107,6 +108,7 @@ function service(name, places, isOpen) {
       ),
       h("td", { class: "state" }, mark(tone), `${offered} of ${places.length}`),
       figures(total("requests_per_s"), total("requests"), total("capacity"), mean(locations.map((each) => each.load))),
+      errorsCell(errorRateOf(locations)),
       ["weight", "share", "why"].map((kind) => h("td", { class: kind })),
     ),
     isOpen && places.map((each) => place(each, weights)),
@@ -114,14 +116,24 @@ function service(name, places, isOpen) {
 }
 
 /**
+ * Return the error rate of a service: that of each location counts by its calls, if all of them tell those.
+ * @param {Location[]} locations
+ */
+function errorRateOf(locations) {
+  const known = locations.filter((each) => each.error_rate !== null);
+  const calls = known.every((each) => each.requests_per_s !== null) && sum(known.map((each) => each.requests_per_s));
+  if (!calls) return mean(known.map((each) => each.error_rate));
+  return (sum(known.map((each) => (each.error_rate ?? 0) * (each.requests_per_s ?? 0))) ?? 0) / calls;
+}
+
+/**
  * @param {Place} entry
  * @param {number | null} weights Those of the service together.
  */
 function place({ name, location }, weights) {
-  const isOffered = location?.standing === "offered";
-  const state =
-    location?.standing ?? words(cluster.members.get(name)?.state ?? "unknown").replace("serving", "pending");
-  const tone = isOffered ? "ok" : location ? "warn" : toneOf(name);
+  const standing = location?.ejected_at ? "ejected" : location?.standing;
+  const state = standing ?? words(cluster.members.get(name)?.state ?? "unknown").replace("serving", "pending");
+  const tone = standing === "offered" ? "ok" : standing === "ejected" ? "bad" : location ? "warn" : toneOf(name);
   const share = location?.weight && weights ? `${decimal((100 * location.weight) / weights, 1)}%` : NOTHING;
   const detail = detailOf(location, tone);
   return h(
@@ -130,6 +142,7 @@ function place({ name, location }, weights) {
     h("th", { scope: "row", class: "service location" }, memberLink(name)),
     h("td", { class: "state" }, mark(tone), state),
     figures(location?.requests_per_s, location?.requests, location?.capacity, location?.load),
+    errorsCell(location?.error_rate),
     h("td", { class: "weight number" }, decimal(location?.weight, 1)),
     h("td", { class: "share number" }, share),
     h("td", { class: "why muted", title: detail }, detail),
@@ -143,6 +156,7 @@ function place({ name, location }, weights) {
  */
 function detailOf(location, tone) {
   if (!location) return tone === "unknown" ? "" : "not registered";
+  if (location.ejected_at) return `${location.address}: ${location.ejection}`;
   return location.standing === "offered" ? location.address : `${location.address}: ${location.reason}`;
 }
 

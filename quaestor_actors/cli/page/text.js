@@ -75,6 +75,14 @@ export function decimal(value, digits = 0) {
 }
 
 /**
+ * Return an error rate that may be missing.
+ * @param {number | null | undefined} rate From 0 to 1.
+ */
+export function percent(rate) {
+  return typeof rate === "number" ? `${decimal(100 * rate, rate > 0 && rate < 0.1 ? 1 : 0)}%` : NOTHING;
+}
+
+/**
  * Return bytes as MiB. One unit for all keeps a column comparable.
  * @param {number | null | undefined} bytes
  */

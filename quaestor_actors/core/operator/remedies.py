@@ -39,6 +39,10 @@ _OF_HEALTH_CHECKS = (
 
 _REMEDIES = (
     (
+        r"calls failed, and \d+ of \d+ on other members$",
+        "other members of {agent} fail fewer calls: look for the errors in its output, and for what differs from them",
+    ),
+    (
         r"^(its supervisor|the prober) does not answer",
         "wait: an actor that hangs is replaced, and the members keep running; system.log has the reason",
     ),

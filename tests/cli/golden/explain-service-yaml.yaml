@@ -27,6 +27,11 @@ output_path: null
 locations:
 - 10.0.0.7:5161
 - 10.0.0.8:5161
+errors:
+- address: 10.0.0.7:5161
+  error_rate: null
+  ejected_at: null
+  ejection: ''
 clients:
 - address: 10.0.0.9:43212
   state: rejects

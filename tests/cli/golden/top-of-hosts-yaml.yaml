@@ -114,6 +114,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:21:20.000+00:00'
   for_s: 1520.0
   has_failed_lately: true
@@ -146,6 +149,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -178,6 +184,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -210,6 +219,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -242,6 +254,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -274,6 +289,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:39.000+00:00'
   for_s: 1.0
   has_failed_lately: true
@@ -306,6 +324,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -338,6 +359,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -370,6 +394,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false

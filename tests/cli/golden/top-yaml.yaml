@@ -40,6 +40,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:21:20.000+00:00'
   for_s: 1520.0
   has_failed_lately: true
@@ -70,6 +73,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -100,6 +106,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:39.000+00:00'
   for_s: 1.0
   has_failed_lately: true
@@ -130,6 +139,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -160,6 +172,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false

@@ -114,6 +114,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:21:20.000+00:00'
   for_s: 1520.0
   has_failed_lately: true
@@ -143,6 +146,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -172,6 +178,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -201,6 +210,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -230,6 +242,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -259,6 +274,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:39.000+00:00'
   for_s: 1.0
   has_failed_lately: true
@@ -288,6 +306,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -317,6 +338,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -346,6 +370,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false

@@ -40,6 +40,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:21:20.000+00:00'
   for_s: 1520.0
   has_failed_lately: true
@@ -67,6 +70,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -94,6 +100,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:39.000+00:00'
   for_s: 1.0
   has_failed_lately: true
@@ -121,6 +130,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false
@@ -148,6 +160,9 @@ members:
   beside: ''
   is_changed: false
   job: null
+  error_rate: null
+  ejected_at: null
+  ejection: ''
   since: '1970-01-12T13:46:31.000+00:00'
   for_s: 9.0
   has_failed_lately: false

@@ -1,0 +1,71 @@
+"""The request for the loads and errors of members, and the merge of the answers of several balancers.
+
+It has its own module so that `quaestor status` starts faster.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from quaestor_actors.actors.messages.view import LoadView
+from quaestor_actors.core.crossing import Crossing
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LoadsRequest(Crossing):
+    """From any program with the cookie: return how busy the members of this host are, and how many calls they fail."""
+
+    request_id: str
+    addresses: tuple[str, ...] = ()
+    """From another host: return what the balancer here knows of these locations instead. 0.2.0 ignores this."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LoadsReply(Crossing):
+    """The answer to one LoadsRequest."""
+
+    request_id: str
+    loads: tuple[LoadView, ...]
+    is_complete: bool = True
+    """False: a balancer does not run at the moment, or has not answered."""
+
+
+def merge_loads(addresses: Iterable[str], answers: Mapping[str, Sequence[LoadView]]) -> tuple[LoadView, ...]:
+    """Return one view of each location at these addresses.
+
+    Args:
+        addresses: of the members of one host.
+        answers: of the balancers, by host. The first one that knows a location gives its standing and its load.
+    """
+    wanted = frozenset(addresses)
+    found: dict[tuple[str, str, str], list[LoadView]] = {}
+    for host, loads in answers.items():
+        for each in loads:
+            if each.address in wanted:
+                named = replace(each, calls=tuple((host, ended, failed) for _, ended, failed in each.calls))
+                found.setdefault((each.scope, each.service, each.address), []).append(named)
+    return tuple(map(_merge_location, found.values()))
+
+
+def _merge_location(views: Sequence[LoadView]) -> LoadView:
+    # A server tells every balancer the same, and each client reports to only one.
+    counted = [each for each in views if each.counts_failures][:1] or views
+    ejecting = sorted((each for each in views if each.ejected_at is not None), key=lambda each: each.ejected_at or 0.0)
+    first = ejecting[0] if ejecting else views[0]
+    return replace(
+        views[0],
+        counts_failures=counted[0].counts_failures,
+        calls=tuple(calls for each in counted for calls in each.calls),
+        # Beside an ejection, the earlier successes that other balancers have seen would mislead.
+        error_rate=_average_error_rate(ejecting or counted),
+        ejected_at=first.ejected_at,
+        ejection=first.ejection,
+    )
+
+
+def _average_error_rate(views: Iterable[LoadView]) -> float | None:
+    """Return the mean of some error rates. Each one counts as much as its balancer has seen calls."""
+    rates = [(each.error_rate, ended) for each in views if each.error_rate is not None for _, ended, _ in each.calls]
+    total = sum(ended for _, ended in rates)
+    return sum(rate * ended for rate, ended in rates) / total if total else None
