@@ -42,8 +42,9 @@ LONGEST_PAUSE_S = 1.0
 _RETRIED = "unavailable,connect-failure,refused-stream,reset"
 """gRPC knows the first one alone, and Envoy's `unavailable` does not cover failures of connections."""
 
-_UNLIMITED = 2**32 - 1
-"""Clients allow 1,024 requests at the same time unless they are told otherwise, and Envoy only 3 retries."""
+_UNLIMITED = 2**31 - 1
+"""Clients allow 1,024 requests at the same time unless they are told otherwise, and Envoy only 3 retries. Java before
+2025 reads a larger number as a negative one, and drops all calls: https://github.com/grpc/grpc-java/issues/11695."""
 
 _DNS = common_pb2.SubjectAltNameMatcher.DNS
 
