@@ -293,7 +293,8 @@ class HostsActor(ProcessActor):
                     host.reason if host.state is HostState.AWAITED else self._why_no_answer(host, request, PATIENCE_S)
                 )
                 found.append((f"host {host.name}: ", (silence,) * count))
-        return OffersReply(request_id=request.request_id, objections=merge_objections(count, found))
+        counted = tuple(each for name in sorted(answers) for each in answers[name].counted_by(name))
+        return OffersReply(request_id=request.request_id, objections=merge_objections(count, found), counted=counted)
 
     def _merge_loads(self, request: LoadsRequest, asked: Inquiry) -> LoadsReply:
         hosts = dict.fromkeys((self._own, *self._membership.hosts))

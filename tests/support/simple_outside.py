@@ -330,13 +330,15 @@ class RecordingBalancer:
 
     def find_objections(self, questions: Iterable[OfferQuestion]) -> tuple[str, ...]:
         """Every location is offered, unless `World.withholds` says otherwise."""
+        return tuple(find_objection(self._view(self._withholds), question, Protocols()) for question in questions)
+
+    def _view(self, withholds: Callable[[Registration], bool]) -> LiveView:
         entries: dict[tuple[str, str], dict[Location, LiveEntry]] = {}
         for location, registration in self.known.items():
             entry = LiveEntry(registration=registration).with_health(Health.SERVING, "")
-            report = LoadReport(request_capacity=0 if self._withholds(registration) else 1, current_requests=0)
+            report = LoadReport(request_capacity=0 if withholds(registration) else 1, current_requests=0)
             entries.setdefault((location.scope, location.service_name), {})[location] = entry.with_report(report, now=0)
-        view = LiveView(services={key: ServiceLocations().with_exactly(found) for key, found in entries.items()})
-        return tuple(find_objection(view, question, Protocols()) for question in questions)
+        return LiveView(services={key: ServiceLocations().with_exactly(found) for key, found in entries.items()})
 
     def drain(self, grace_s: float) -> None:
         """There are no clients."""

@@ -165,6 +165,7 @@ class AgentSupervisor(CarriedActor):
         self._reported_missing = ""
         self._reported_objections: Mapping[str, str] = {}
         self._offers = OfferRequests(self, self._registrations_of)
+        self._is_ready = False
         self._reported: _Reported | None = None
 
     def receive(self, message: Any, _sender: ActorAddress) -> None:  # noqa: C901, PLR0912 - a table
@@ -212,7 +213,7 @@ class AgentSupervisor(CarriedActor):
             case _ if key == event_ring.WAKE_KEY:
                 self._ring.write(())
             case _ if key == offer_requests.WAKE_KEY:
-                self._offers.follow(self._group)
+                self._ask_balancers()
             case _ if key == gate.WAKE_KEY:
                 self._apply(*self._look_at_needs())
             case _:
@@ -278,6 +279,8 @@ class AgentSupervisor(CarriedActor):
         self._look_at_members()
         self.shared(HostWatch).follow_folder(self, message.state_path.parent, self._look_at_members, with_names=True)
         self.send(self.parent, Ready(identity=self.identity, pid=os.getpid()))
+        self._is_ready = True
+        self._ask_balancers()
 
     # Jobs
 
@@ -500,7 +503,7 @@ class AgentSupervisor(CarriedActor):
             self._watch_all()
             self._registrations.update(self._all_registrations())
         self._is_checked_as_before = self._group.trial.keeps_former_check
-        self._offers.follow(self._group)
+        self._ask_balancers()
         self._report()
         times = [group.next_deadline(self._group)]
         if self._job is not None:
@@ -638,6 +641,11 @@ class AgentSupervisor(CarriedActor):
             # A location has one registration, that of the member itself.
             return ()
         return registrations_of(self._specs.to_reach(member, self._group), member.port, member.incarnation)
+
+    def _ask_balancers(self) -> None:
+        # The root would not reply before.
+        if self._is_ready:
+            self._offers.follow(self._group, is_offered=self._plan.rules.offer_limit_s is not None)
 
     def _all_registrations(self) -> MemberRegistrations:
         serving = [member for member in self._group.everyone if member.state is MemberState.SERVING]

@@ -1,4 +1,4 @@
-"""Messages by which a supervisor learns whether all balancers offer its new processes.
+"""Messages by which a supervisor learns whether all balancers offer its new processes, and how their calls end.
 
 Nobody stores a question. A supervisor asks until no one objects, so any actor may die in between.
 """
@@ -6,10 +6,10 @@ Nobody stores a question. A supervisor asks until no one objects, so any actor m
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from quaestor_actors.core.crossing import Crossing
-from quaestor_actors.core.offer_question import OfferQuestion
+from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion, Place
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,6 +20,9 @@ class OffersWanted:
     """The name of the supervisor."""
     request_id: str
     questions: tuple[OfferQuestion, ...]
+    watched: tuple[Place, ...] = ()
+    is_new: bool = False
+    """The change adds the agent, so the members that it removes are the old version."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,6 +31,8 @@ class OffersRequest(Crossing):
 
     request_id: str
     questions: tuple[OfferQuestion, ...]
+    watched: tuple[Place, ...] = ()
+    """The places whose calls are wanted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,6 +42,12 @@ class OffersReply(Crossing):
     request_id: str
     objections: tuple[str, ...]
     """One for each question; empty: there is none."""
+    counted: tuple[CountedCalls, ...] = ()
+    """For each watched place, from one balancer of each host that has answered."""
+
+    def counted_by(self, source: str) -> tuple[CountedCalls, ...]:
+        """Return the counted calls, with the name of the one who has sent them added to their source."""
+        return tuple(replace(each, source=f"{source} {each.source}") for each in self.counted)
 
 
 def merge_objections(count: int, answers: Iterable[tuple[str, Iterable[str]]]) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""The part of the root that asks everyone whether new locations are offered, and merges the objections."""
+"""The part of the root that asks everyone whether new locations are offered, and merges the answers."""
 
 from __future__ import annotations
 
@@ -81,7 +81,14 @@ class OfferInquiries:
                 else (f"the actor {name} ", (silence,) * count)
                 for name, silence in pending.asked.items()
             )
-            reply = OffersReply(request_id=pending.request.request_id, objections=merge_objections(count, found))
+            # All frontends of a host know the same calls.
+            frontends = [name for name in pending.asked if name != HOSTS and name in answers and answers[name].counted]
+            sources = [*frontends[:1], *answers.keys() & {HOSTS}]
+            reply = OffersReply(
+                request_id=pending.request.request_id,
+                objections=merge_objections(count, found),
+                counted=tuple(each for name in sources for each in answers[name].counted_by(name)),
+            )
             self._owner.send(pending.reply_to, reply)
         self._owner.wake_at(WAKE_KEY, min((each.inquiry.deadline for each in self._pending.values()), default=None))
 
@@ -94,7 +101,9 @@ class OfferInquiries:
             names = [*names, REGISTRY, *([HOSTS] if spec.has_other_hosts else [])]
         leaving = {each.service: self._list_leaving(each.service) for each in wanted.questions}
         questions = tuple(replace(each, replaced=each.replaced + leaving[each.service]) for each in wanted.questions)
-        request = OffersRequest(request_id=wanted.request_id, questions=questions)
+        services = dict.fromkeys(service for service, _ in wanted.watched if wanted.is_new)
+        old = tuple((service, address) for service in services for address in self._list_leaving(service))
+        request = OffersRequest(request_id=wanted.request_id, questions=questions, watched=wanted.watched + old)
         self._ask(request, supervisor, names, patience_s=FOR_AGENT_S)
 
     def _list_leaving(self, service: str) -> tuple[str, ...]:

@@ -18,10 +18,12 @@ from typing import Any
 
 from quaestor_actors.adapters.machine.boot_clock import boot_id
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
+from quaestor_actors.core.agent.failing_calls import Watch
 from quaestor_actors.core.agent.offers import Offers
 from quaestor_actors.core.agent.rolling import BY_HAND, Rollout
 from quaestor_actors.core.agent.state import Group, Phase
 from quaestor_actors.core.agent.trial import Stage, Trial
+from quaestor_actors.core.balancing.ejection import Calls
 from quaestor_actors.core.member.state import Health, Member, MemberState, beside, own_name
 from quaestor_actors.core.process_id import ProcessId
 
@@ -160,6 +162,7 @@ def _phase(group: Group) -> dict[str, Any]:
             "number": group.rollout.number,
         },
         "unconfirmed": sorted(group.offers.unconfirmed),
+        "former_calls": {service: list(calls) for service, calls in group.calls.former.items()},
         "kept": group.is_kept,
         "has_completed": group.has_completed,
         "has_time_limit": group.has_time_limit,
@@ -204,6 +207,7 @@ def _take(record: Mapping[str, Any], members: dict[str, Member], phase: dict[str
                 retired=_numbers(document["retired"]),
                 rollout=_rollout(document["rollout"]),
                 offers=Offers(unconfirmed=frozenset(str(name) for name in document.get("unconfirmed", ()))),
+                calls=Watch(former=_calls(document.get("former_calls", {}))),
                 is_kept=bool(document.get("kept")),
                 has_completed=bool(document.get("has_completed")),
                 has_time_limit=bool(document.get("has_time_limit")),
@@ -219,6 +223,10 @@ def _numbers(document: Mapping[str, Any]) -> Mapping[str, int]:
 
 def _times(document: Mapping[str, Any]) -> Mapping[str, float]:
     return MappingProxyType({str(name): float(at) for name, at in document.items()})
+
+
+def _calls(document: Mapping[str, Any]) -> Mapping[str, Calls]:
+    return MappingProxyType({str(name): Calls(int(ended), int(failed)) for name, (ended, failed) in document.items()})
 
 
 def _rollout(document: Mapping[str, Any]) -> Rollout:

@@ -13,6 +13,7 @@ from operator import attrgetter
 from types import MappingProxyType
 
 from quaestor_actors.core.agent import trial
+from quaestor_actors.core.agent.failing_calls import Watch
 from quaestor_actors.core.agent.state import Group
 from quaestor_actors.core.agent.trial import Stage, Trial
 from quaestor_actors.core.member.state import LIVE, Member, MemberRules, MemberState
@@ -81,6 +82,8 @@ def plan_adoption(
     offered = Trial(goal=MappingProxyType(dict(configured))) if change is None else replace(change, stage=Stage.WAIT)
     on_trial = trial.begin(known.trial, members, offered, now)
     group = replace(known, members=MappingProxyType(members), configured=on_trial.configured, trial=on_trial)
+    if on_trial.number != known.trial.number:
+        group = replace(group, calls=Watch())
     return AdoptionPlan(group=group, duplicates=tuple(duplicates))
 
 

@@ -17,11 +17,13 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import assert_never
 
-from quaestor_actors.core.agent import offers, one_off, ports, rolling, successors, trial
+from quaestor_actors.core.agent import failing_calls, offers, one_off, ports, rolling, successors, trial
+from quaestor_actors.core.agent.failing_calls import Watch
 from quaestor_actors.core.agent.launch import OF_JOB
 from quaestor_actors.core.agent.offers import Offers
 from quaestor_actors.core.agent.rolling import Rollout
 from quaestor_actors.core.agent.state import (
+    CallsCounted,
     DeadlinesDue,
     Event,
     GateClosed,
@@ -233,6 +235,8 @@ class _Decision:
                 self._apply(list(self._group.configured), StartRequested(reason=event.reason))
             case OffersAnswered():
                 self._take_answers(event)
+            case CallsCounted():
+                self._judge_calls(event)
             case DeadlinesDue():
                 due = [m.member_id for m in self._everyone if m.deadline is not None and m.deadline <= self._now]
                 self._apply(due, DeadlinePassed())
@@ -286,6 +290,8 @@ class _Decision:
         released = event.released - self._group.trial.released
         if event.change == self._group.trial.number:
             self._hand_over(released)
+        else:
+            self._group = replace(self._group, calls=Watch())
         change = trial.begin(self._group.trial, self._members, event.trial, self._now)
         self._group = replace(
             self._group, trial=change, ports=event.ports, former_ports=event.former_ports, ends_first=False
@@ -855,6 +861,22 @@ class _Decision:
             elif limit_s is not None and self._now >= self._group.offers.objections[name].since + limit_s:
                 self._refused[name] = f"its new process was not offered within {limit_s:g} s: {answer.objection}"
 
+    def _judge_calls(self, event: CallsCounted) -> None:
+        """Stop the change if a new process fails clearly more calls than the old version, and wait while it may."""
+        change = self._group.trial
+        if event.change != change.number or not change.compares_calls:
+            return
+        watch, failures = failing_calls.judge(
+            self._group.calls, event.look, self._now, has_stopped_old=bool(change.served)
+        )
+        self._group = replace(self._group, calls=watch)
+        for watched, reason in failures.items():
+            name, second = watched.member, self._beside.get(watched.member)
+            if second is not None and second.wanted and second.incarnation == watched.incarnation:
+                self._stop_beside(name, f"{reason}; the previous process keeps running")
+            change = trial.fail(change, name, reason)
+        self._use_trial(replace(change, is_doubted=not failures and failing_calls.has_doubt(watch, self._now)))
+
     def _judge_unconfirmed(self) -> None:
         """Stop what waits for a member that is not offered in time, and forget the members that nothing waits for."""
         if not (unconfirmed := self._group.offers.unconfirmed):
@@ -886,7 +908,7 @@ class _Decision:
 
         def is_due(process: Member) -> bool:
             name = own_name(process.member_id)
-            is_tried = is_proving and change.changes(name) and process.fingerprint == change.goal[name]
+            is_tried = is_proving and change.is_tried_by(process)
             is_settling = is_tried and name not in self._ready and self._now < process.since + self._rules.settle_s
             return process.state is MemberState.SERVING and not is_settling
 

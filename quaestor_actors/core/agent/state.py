@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from types import MappingProxyType
 
+from quaestor_actors.core.agent.failing_calls import Look, Watch
 from quaestor_actors.core.agent.offers import Answer, Offers
 from quaestor_actors.core.agent.rolling import BY_HAND, Rollout
 from quaestor_actors.core.agent.trial import Stage, Trial
@@ -55,6 +56,8 @@ class Group:
     """The same in the last good one, during a trial."""
     offers: Offers = field(default_factory=Offers)
     """The new processes that the balancers have still to offer."""
+    calls: Watch = field(default_factory=Watch)
+    """How the calls of both versions have ended during the last change."""
     ends_first: bool = False
     """Whether members end before their successors start, because a port is not free until then."""
     has_completed: bool = False
@@ -199,6 +202,15 @@ class OffersAnswered:
     answers: tuple[Answer, ...]
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CallsCounted:
+    """The balancers have answered how calls have ended."""
+
+    change: int
+    """The number of the change for which they were asked."""
+    look: Look
+
+
 @dataclass(frozen=True, slots=True)
 class DeadlinesDue:
     """The deadline of any member may have passed."""
@@ -216,5 +228,6 @@ Event = (
     | RestartRolling
     | RunDue
     | OffersAnswered
+    | CallsCounted
     | DeadlinesDue
 )

@@ -53,7 +53,7 @@ def judged(successor: Member, member: Member, change: Trial, *, goal: str, by_ha
     if successor.state not in UP or (member.state in LIVE and member.process is None and not member.foreign):
         # If the member starts at this moment, the answer would reach the wrong process.
         return Verdict(fate=Fate.WAITS)
-    may_take_over = not is_on_trial or (change.is_proven and change.stage is Stage.REPLACE)
+    may_take_over = not is_on_trial or (change.is_proven and change.stage is Stage.REPLACE and not change.is_doubted)
     return Verdict(fate=Fate.TAKES_OVER if may_take_over else Fate.WAITS)
 
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from types import MappingProxyType
 
-from quaestor_actors.core.member.state import LIVE, UP, Member, MemberState
+from quaestor_actors.core.member.state import LIVE, UP, Member, MemberState, own_name
 
 
 class Stage(IntEnum):
@@ -50,6 +50,8 @@ class Trial:
     """Members whose previous process passed its health check, and had to stop first. The new one must serve, too."""
     is_proven: bool = False
     """Whether a member has served with it for the settling time."""
+    is_doubted: bool = False
+    """A new process seems to fail more calls than the old version, so the change waits (`core.agent.failing_calls`)."""
     stopped: str = ""
     """Why the change has stopped; empty: it has not."""
 
@@ -71,6 +73,11 @@ class Trial:
     def replaces(self) -> bool:
         """Whether any member of the last good specification gets another process."""
         return any(map(self.changes, self.former or ()))
+
+    @property
+    def compares_calls(self) -> bool:
+        """Whether new processes are compared with an old version. That of a new agent is among the removed members."""
+        return self.is_open and (self.replaces or not self.former)
 
     @property
     def keeps_former_check(self) -> bool:
@@ -97,6 +104,11 @@ class Trial:
     def is_had_by(self, member: Member) -> bool:
         """Return whether a member runs with the new specification, and that is a change for it."""
         return self.changes(member.member_id) and member.fingerprint == self.goal[member.member_id]
+
+    def is_tried_by(self, process: Member) -> bool:
+        """Return the same about a member or its second process."""
+        name = own_name(process.member_id)
+        return self.changes(name) and process.fingerprint == self.goal[name]
 
     def has_ended_early(self, member: Member) -> bool:
         """Return whether a new process has ended normally, although it had to prove the change by serving."""
@@ -136,6 +148,7 @@ def begin(before: Trial, members: Mapping[str, Member], offered: Trial, now: flo
         attempts=before.attempts,
         served=before.served,
         is_proven=before.is_proven,
+        is_doubted=before.is_doubted,
         stopped=before.stopped or offered.stopped,
     )
 
@@ -176,7 +189,9 @@ def choose_goals(
     waiting.sort(key=lambda name: _rank(members.get(name)))
     free = count_missing(trial, members) - len(under_way)
     is_risky = trial.replaces and any(is_well(member) for name, member in members.items() if name in trial.goal)
-    if is_risky and not trial.is_proven:
+    if trial.is_doubted:
+        free = 0
+    elif is_risky and not trial.is_proven:
         free = min(free, 1 - len(under_way) - len(trial.attempts))
     elif is_risky and trial.stage is not Stage.REPLACE:
         free = 0
@@ -230,7 +245,7 @@ def judge(
         trial = fail(trial, name, failure)
     if trial.stopped:
         return trial
-    if not trial.is_proven:
+    if not trial.is_proven and not trial.is_doubted:
         own, second = ({n: m for n, m in each.items() if m.member_id not in unconfirmed} for each in (members, beside))
         if any(at <= now for at in _settle_times(trial, own, second, settle_s)):
             trial = replace(trial, is_proven=True)
@@ -296,7 +311,7 @@ def find_settle_time(
     trial: Trial, members: Mapping[str, Member], beside: Mapping[str, Member], settle_s: float
 ) -> float | None:
     """Return when the first new process has served for the settling time; None: none serves, or one has."""
-    if trial.stopped or trial.is_proven:
+    if trial.stopped or trial.is_proven or trial.is_doubted:
         return None
     return min(_settle_times(trial, members, beside, settle_s), default=None)
 
@@ -310,6 +325,6 @@ def find_finished(trial: Trial, members: Mapping[str, Member]) -> Stage:
         needs_proof = any(not _rests(members.get(name)) for name in tried)
     if needs_proof and not trial.is_proven:
         return Stage.WAIT
-    if trial.attempts:
+    if trial.attempts or trial.is_doubted:
         return Stage.WAIT
     return min(trial.stage, Stage.PROVE if count_missing(trial, members) else Stage.REPLACE)

@@ -1,4 +1,4 @@
-"""A balancer's answer to an `OfferQuestion`.
+"""A balancer's answers to a supervisor: to an `OfferQuestion`, and how the calls of locations have ended.
 
 It compares the new location with those that it replaces. So a server that no balancer ever offers, such as a database
 without DNS, or a server on the `localhost` of another host, delays nothing.
@@ -6,14 +6,29 @@ without DNS, or a server on the `localhost` of another host, delays nothing.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass
+from typing import Protocol
 
+from quaestor_actors.core.balancing.ejection import Calls, MemberErrors
 from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, reachable_alike, usable_entries
-from quaestor_actors.core.location import Registration
-from quaestor_actors.core.offer_question import OfferQuestion
+from quaestor_actors.core.location import Location, Registration
+from quaestor_actors.core.offer_question import DEPARTED, CountedCalls, OfferQuestion, Place
 
 IsPublished = Callable[[Registration], bool]
+
+
+class CallCounts(Protocol):
+    """What a balancer knows about ended calls."""
+
+    def describe(self, location: Location, /) -> MemberErrors:
+        """Return the calls of a location."""
+
+    def counts_failures(self, location: Location, /) -> bool:
+        """Return whether its server reports them."""
+
+    def describe_departed(self, service: tuple[str, str], /) -> Calls:
+        """Return the recent calls of the members that have left a service, by its scope and name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,6 +41,32 @@ class Protocols:
     """Whether the IP address of a location is known. None: there is no DNS."""
     without_grpc: Container[Registration] = ()
     """The servers of other protocols that serve."""
+    traffic: CallCounts | None = None
+
+
+def count_calls(view: LiveView, places: Sequence[Place], traffic: CallCounts) -> tuple[CountedCalls, ...]:
+    """Return what a balancer has counted at each place."""
+    known = {
+        (name, each.registration.location.address): each.registration.location
+        for name in {name for name, _ in places}
+        if (service := view.services.get(("", name))) is not None
+        for each in service.entries()
+    }
+
+    def count(name: str, address: str) -> CountedCalls:
+        if (location := known.get((name, address))) is None:
+            total = traffic.describe_departed(("", name)) if address == DEPARTED else Calls()
+            return CountedCalls(service=name, address=address, total=(total.ended, total.failed))
+        errors = traffic.describe(location)
+        return CountedCalls(
+            service=name,
+            address=address,
+            total=(errors.total.ended, errors.total.failed),
+            ejected_for=None if errors.ejection is None else (errors.ejection.own.ended, errors.ejection.own.failed),
+            is_from_server=traffic.counts_failures(location),
+        )
+
+    return tuple(count(*place) for place in places)
 
 
 def find_objection(view: LiveView, question: OfferQuestion, protocols: Protocols) -> str:

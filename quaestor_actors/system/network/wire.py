@@ -32,6 +32,7 @@ CLASSES = {
     "ConfigurationRequest": ("actors.messages.configuration:ConfigurationRequest", ""),
     "ConfigurationView": ("actors.messages.view:ConfigurationView", ""),
     "CoordinationView": ("actors.messages.view:CoordinationView", "actors.view"),
+    "CountedCalls": ("core.offer_question:CountedCalls", ""),
     "Event": ("core.event:Event", "core.event"),
     "EventKind": ("core.event:EventKind", "core.event"),
     "EventsReply": ("actors.messages.records:EventsReply", "actors.records_messages"),
