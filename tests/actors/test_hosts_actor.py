@@ -13,7 +13,7 @@ from thespian.actors import Actor, ActorSystemConventionUpdate
 from thespian.system.simpleSystemBase import PendingSend
 from thespian.system.transport.TCPTransport import TCPTransport
 
-from quaestor_actors.actors.hosts import GREETING_S, HostsActor
+from quaestor_actors.actors.hosts import GREETING_S, LOADS_S, HostsActor
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.hosts import (
@@ -24,12 +24,13 @@ from quaestor_actors.actors.messages.hosts import (
     PassedOn,
     StartHosts,
 )
+from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest, XdsClientsRequest
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import Identity
-from quaestor_actors.actors.messages.view import HostView, TreeView
+from quaestor_actors.actors.messages.view import HostView, LoadView, TreeView
 from quaestor_actors.core.crossing import CAPABILITY, SPOKEN
 from quaestor_actors.core.hosts.membership import FAREWELL, HOST, ROOT
 from quaestor_actors.core.offer_question import OfferQuestion
@@ -64,6 +65,14 @@ class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
             case OffersRequest():
                 objections = tuple("withheld" if each.service == self.name else "" for each in message.questions)
                 self.send(sender, OffersReply(request_id=message.request_id, objections=objections))
+            case LoadsRequest():
+                # Only the balancers of the other hosts have heard of calls.
+                known = LoadView(
+                    service="W", address="a1:1", standing="offered", load=0, calls=(("", 10, 1),), error_rate=0.1
+                )
+                self.send(
+                    sender, LoadsReply(request_id=message.request_id, loads=() if self.name == "a1" else (known,))
+                )
 
 
 class World:
@@ -120,6 +129,14 @@ class World:
         self.pass_time(PATIENCE_S)
         return [one for one in self.system.heard if isinstance(one, OffersReply)][-1].objections
 
+    def ask_loads(self) -> LoadsReply:
+        external = self.system._base.actorRegistry["System:ExternalRequester"].address
+        request = LoadsRequest(request_id="", addresses=("a1:1",))
+        self.system.send(self.hosts, PassedOn(request=request, reply_to=external))
+        self.settle()
+        self.pass_time(LOADS_S)
+        return [one for one in self.system.heard if isinstance(one, LoadsReply)][-1]
+
     def reply(self, request_id: str) -> HostsReply | None:
         found = [one for one in self.system.heard if isinstance(one, HostsReply) and one.request_id == request_id]
         return found[0] if found else None
@@ -142,6 +159,14 @@ def world(tmp_path: Path) -> Iterator[World]:
         yield made
     finally:
         system.close()
+
+
+def test__loads__come_from_the_balancers_of_all_hosts_that_answer(world: World) -> None:
+    reply = world.ask_loads()
+    assert ([each.calls for each in reply.loads], reply.is_complete) == ([(("a2", 10, 1), ("a3", 10, 1))], True)
+    Root.silent = {"a2"}
+    reply = world.ask_loads()
+    assert ([each.calls for each in reply.loads], reply.is_complete) == ([(("a3", 10, 1),)], False)
 
 
 def test__all_answer__the_reply_comes_at_once(world: World) -> None:

@@ -165,6 +165,19 @@ def test__load__of_members_that_the_balancer_offers() -> None:
     assert sample.value == 0.25
 
 
+def test__calls__are_counted_for_each_balancer_and_ejections_are_a_gauge() -> None:
+    well = LoadView(service="Greeter", address="localhost:5161", standing="offered", load=0.0, calls=(("", 7, 0),))
+    failing = replace(well, address="localhost:5163", calls=(("a1", 10, 4), ("a2", 5, 5)), ejected_at=1.0)
+    families = scraped(TROUBLED.tree, Findings(loads=[well, failing, replace(failing, address="localhost:9999")]))
+
+    def values(name: str) -> list[tuple[str, str | None, float]]:
+        return [(each.labels["member"], each.labels.get("balancer"), each.value) for each in families[name].samples]
+
+    assert values("quaestor_member_calls") == [("Worker/1", None, 7), ("Worker/3", "a1", 10), ("Worker/3", "a2", 5)]
+    assert [each[2] for each in values("quaestor_member_failed_calls")] == [0, 4, 5]
+    assert values("quaestor_member_ejected") == [("Worker/1", None, 0), ("Worker/3", None, 1)]
+
+
 def test__hosts__have_joined_or_not() -> None:
     states = {"a1": "here", "a2": "joined", "a3": "lost", "a4": "awaited"}
     hosts = [HostView(name=name, address="", state=state, since=0, reason="") for name, state in states.items()]

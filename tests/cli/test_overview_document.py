@@ -60,6 +60,17 @@ def overview(*hosts: SeenHost) -> Any:
     return found
 
 
+def test__ejected_member__is_a_problem_and_has_its_errors_beside_its_usage_and_location() -> None:
+    measurement, reason = measured(1.0, 0), "9 of 9 calls failed, and 0 of 30 on other members"
+    load = replace(measurement.loads[0], error_rate=0.98765, ejected_at=NOW, ejection=reason)
+    found = overview(seen("", WORKER, MAILER, measurement=replace(measurement, loads=(load,))))
+    (problem,) = found["problems"]
+    assert (problem["severity"], problem["members"], problem["why"]) == ("error", ["Worker/1"], reason)
+    for entry in (found["usage"]["Worker/1"], found["locations"]["prod/Greeter at h:1"]):
+        assert (entry["error_rate"], entry["ejection"], bool(entry["ejected_at"])) == (0.988, reason, True)
+    assert (found["members"]["Worker/1"]["state"], found["usage"]["Mailer/1"]["error_rate"]) == ("serving", None)
+
+
 def test__problems__have_a_lost_host_first_and_warnings_last() -> None:
     found = overview(
         seen("a1", WORKER, FAILED, surroundings=Surroundings(warnings=("the disk is full",))),

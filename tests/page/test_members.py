@@ -145,13 +145,22 @@ def test__filter_and_order__choose_the_rows(page: Page) -> None:
 
 def test__service__shows_requests_load_and_weight_and_keeps_a_drained_member(page: Page) -> None:
     location = page.locator("#services tr", has_text="Search/1").get_by_role("cell")
-    figures = [r"offered", r"^[2-5]\d\.\d$", r"^\d+ of 16$", r"^0\.\d\d$", r"^16\.0$", r"^50\.0%$", r"^localhost:\d+$"]
+    figures = [
+        r"offered",
+        r"^[2-5]\d\.\d$",
+        r"^\d+ of 16$",
+        r"^0\.\d\d$",
+        r"^(0%|\u2013)$",
+        r"^16\.0$",
+        r"^50\.0%$",
+        r"^localhost:\d+$",
+    ]
     expect(location).to_have_text([re.compile(each) for each in figures])
     press(open_member(page, "Search/2"), "Drain")
     confirm(page, "Drain")
     expect(page.locator("#services .total")).to_contain_text("1 of 2")
     expect(page.locator("#services tr", has_text="Search/2")).to_contain_text("drained")
-    expect(location.nth(5)).to_have_text("100.0%")
+    expect(location.nth(6)).to_have_text("100.0%")
     press(page.locator("#member"), "Start")
     expect(page.locator("#services .total")).to_contain_text("2 of 2")
     press(page.locator("#services"), "Search")
