@@ -26,9 +26,12 @@ DESCRIPTOR: google.protobuf.descriptor.FileDescriptor
 class OrcaLoadReport(google.protobuf.message.Message):
     DESCRIPTOR: google.protobuf.descriptor.Descriptor
 
+    CPU_UTILIZATION_FIELD_NUMBER: builtins.int
     RPS_FRACTIONAL_FIELD_NUMBER: builtins.int
     EPS_FIELD_NUMBER: builtins.int
     APPLICATION_UTILIZATION_FIELD_NUMBER: builtins.int
+    cpu_utilization: builtins.float
+    """The share of the processors that is in use. It counts if there is no application_utilization."""
     rps_fractional: builtins.float
     """Ended requests per second."""
     eps: builtins.float
@@ -38,11 +41,12 @@ class OrcaLoadReport(google.protobuf.message.Message):
     def __init__(
         self,
         *,
+        cpu_utilization: builtins.float = ...,
         rps_fractional: builtins.float = ...,
         eps: builtins.float = ...,
         application_utilization: builtins.float = ...,
     ) -> None: ...
-    def ClearField(self, field_name: typing.Literal["application_utilization", b"application_utilization", "eps", b"eps", "rps_fractional", b"rps_fractional"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["application_utilization", b"application_utilization", "cpu_utilization", b"cpu_utilization", "eps", b"eps", "rps_fractional", b"rps_fractional"]) -> None: ...
 
 Global___OrcaLoadReport: typing_extensions.TypeAlias = OrcaLoadReport
 

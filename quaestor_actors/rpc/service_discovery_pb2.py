@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n+quaestor_actors/rpc/service_discovery.proto\x12\x19Quaestor.ServiceDiscovery\"Q\n\x17\x44iscoverServicesRequest\x12\r\n\x05scope\x18\x01 \x01(\t\x12\x14\n\x0cservice_name\x18\x02 \x01(\t\x12\x11\n\tmax_count\x18\x03 \x01(\x05\"d\n\x18\x44iscoverServicesResponse\x12H\n\x11service_locations\x18\x01 \x03(\x0b\x32-.Quaestor.ServiceDiscovery.ServiceLocationMsg\"Z\n\x12ServiceLocationMsg\x12\r\n\x05scope\x18\x01 \x01(\t\x12\x14\n\x0cservice_name\x18\x02 \x01(\t\x12\x11\n\thost_name\x18\x03 \x01(\t\x12\x0c\n\x04port\x18\x04 \x01(\x05\"5\n\x0e\x46indXdsRequest\x12\r\n\x05scope\x18\x01 \x01(\t\x12\x14\n\x0cservice_name\x18\x02 \x01(\t\"-\n\x0f\x46indXdsResponse\x12\x0c\n\x04port\x18\x01 \x01(\x05\x12\x0c\n\x04name\x18\x02 \x01(\t2\xf5\x02\n\x14ServiceDiscoveryGrpc\x12{\n\x10\x44iscoverServices\x12\x32.Quaestor.ServiceDiscovery.DiscoverServicesRequest\x1a\x33.Quaestor.ServiceDiscovery.DiscoverServicesResponse\x12~\n\x13\x44iscoverTopServices\x12\x32.Quaestor.ServiceDiscovery.DiscoverServicesRequest\x1a\x33.Quaestor.ServiceDiscovery.DiscoverServicesResponse\x12`\n\x07\x46indXds\x12).Quaestor.ServiceDiscovery.FindXdsRequest\x1a*.Quaestor.ServiceDiscovery.FindXdsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n+quaestor_actors/rpc/service_discovery.proto\x12\x19Quaestor.ServiceDiscovery\"Q\n\x17\x44iscoverServicesRequest\x12\r\n\x05scope\x18\x01 \x01(\t\x12\x14\n\x0cservice_name\x18\x02 \x01(\t\x12\x11\n\tmax_count\x18\x03 \x01(\x05\"d\n\x18\x44iscoverServicesResponse\x12H\n\x11service_locations\x18\x01 \x03(\x0b\x32-.Quaestor.ServiceDiscovery.ServiceLocationMsg\"Z\n\x12ServiceLocationMsg\x12\r\n\x05scope\x18\x01 \x01(\t\x12\x14\n\x0cservice_name\x18\x02 \x01(\t\x12\x11\n\thost_name\x18\x03 \x01(\t\x12\x0c\n\x04port\x18\x04 \x01(\x05\"5\n\x0e\x46indXdsRequest\x12\r\n\x05scope\x18\x01 \x01(\t\x12\x14\n\x0cservice_name\x18\x02 \x01(\t\"-\n\x0f\x46indXdsResponse\x12\x0c\n\x04port\x18\x01 \x01(\x05\x12\x0c\n\x04name\x18\x02 \x01(\t\"\x96\x01\n\x12PollServiceRequest\x12\r\n\x05scope\x18\x01 \x01(\t\x12\x14\n\x0cservice_name\x18\x02 \x01(\t\x12\x0f\n\x07version\x18\x03 \x01(\t\x12\x11\n\tclient_id\x18\x04 \x01(\t\x12\x37\n\x05\x63\x61lls\x18\x05 \x03(\x0b\x32(.Quaestor.ServiceDiscovery.CallCountsMsg\"`\n\rCallCountsMsg\x12\x11\n\thost_name\x18\x01 \x01(\t\x12\x0c\n\x04port\x18\x02 \x01(\x05\x12\r\n\x05\x65nded\x18\x03 \x01(\r\x12\x0e\n\x06\x66\x61iled\x18\x04 \x01(\r\x12\x0f\n\x07running\x18\x05 \x01(\r\"\xa5\x01\n\x13PollServiceResponse\x12\x0f\n\x07version\x18\x01 \x01(\t\x12\x35\n\x07members\x18\x02 \x03(\x0b\x32$.Quaestor.ServiceDiscovery.MemberMsg\x12\x14\n\x0c\x61\x66\x66inity_key\x18\x03 \x01(\t\x12\x17\n\x0fsame_host_first\x18\x04 \x01(\x08\x12\x17\n\x0fhas_own_ranking\x18\x05 \x01(\x08\"\xcb\x01\n\tMemberMsg\x12\x11\n\thost_name\x18\x01 \x01(\t\x12\x0c\n\x04port\x18\x02 \x01(\x05\x12\x12\n\x05share\x18\x03 \x01(\x01H\x00\x88\x01\x01\x12\x10\n\x08\x63\x61pacity\x18\x04 \x01(\x05\x12\x14\n\x0creports_load\x18\x05 \x01(\x08\x12\x16\n\tload_rate\x18\x06 \x01(\x01H\x01\x88\x01\x01\x12\x0f\n\x07running\x18\x07 \x01(\x05\x12\x14\n\x07started\x18\x08 \x01(\x03H\x02\x88\x01\x01\x42\x08\n\x06_shareB\x0c\n\n_load_rateB\n\n\x08_started2\xe3\x03\n\x14ServiceDiscoveryGrpc\x12{\n\x10\x44iscoverServices\x12\x32.Quaestor.ServiceDiscovery.DiscoverServicesRequest\x1a\x33.Quaestor.ServiceDiscovery.DiscoverServicesResponse\x12~\n\x13\x44iscoverTopServices\x12\x32.Quaestor.ServiceDiscovery.DiscoverServicesRequest\x1a\x33.Quaestor.ServiceDiscovery.DiscoverServicesResponse\x12`\n\x07\x46indXds\x12).Quaestor.ServiceDiscovery.FindXdsRequest\x1a*.Quaestor.ServiceDiscovery.FindXdsResponse\x12l\n\x0bPollService\x12-.Quaestor.ServiceDiscovery.PollServiceRequest\x1a..Quaestor.ServiceDiscovery.PollServiceResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -41,6 +41,14 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_FINDXDSREQUEST']._serialized_end=404
   _globals['_FINDXDSRESPONSE']._serialized_start=406
   _globals['_FINDXDSRESPONSE']._serialized_end=451
-  _globals['_SERVICEDISCOVERYGRPC']._serialized_start=454
-  _globals['_SERVICEDISCOVERYGRPC']._serialized_end=827
+  _globals['_POLLSERVICEREQUEST']._serialized_start=454
+  _globals['_POLLSERVICEREQUEST']._serialized_end=604
+  _globals['_CALLCOUNTSMSG']._serialized_start=606
+  _globals['_CALLCOUNTSMSG']._serialized_end=702
+  _globals['_POLLSERVICERESPONSE']._serialized_start=705
+  _globals['_POLLSERVICERESPONSE']._serialized_end=870
+  _globals['_MEMBERMSG']._serialized_start=873
+  _globals['_MEMBERMSG']._serialized_end=1076
+  _globals['_SERVICEDISCOVERYGRPC']._serialized_start=1079
+  _globals['_SERVICEDISCOVERYGRPC']._serialized_end=1562
 # @@protoc_insertion_point(module_scope)

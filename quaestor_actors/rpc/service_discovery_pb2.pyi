@@ -121,3 +121,146 @@ class FindXdsResponse(google.protobuf.message.Message):
     def ClearField(self, field_name: typing.Literal["name", b"name", "port", b"port"]) -> None: ...
 
 Global___FindXdsResponse: typing_extensions.TypeAlias = FindXdsResponse
+
+@typing.final
+class PollServiceRequest(google.protobuf.message.Message):
+    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+
+    SCOPE_FIELD_NUMBER: builtins.int
+    SERVICE_NAME_FIELD_NUMBER: builtins.int
+    VERSION_FIELD_NUMBER: builtins.int
+    CLIENT_ID_FIELD_NUMBER: builtins.int
+    CALLS_FIELD_NUMBER: builtins.int
+    scope: builtins.str
+    service_name: builtins.str
+    version: builtins.str
+    """That of the last response. Empty: answer at once."""
+    client_id: builtins.str
+    """The same in all requests of one client, and different for each client."""
+    @property
+    def calls(self) -> google.protobuf.internal.containers.RepeatedCompositeFieldContainer[Global___CallCountsMsg]:
+        """Only locations with calls."""
+
+    def __init__(
+        self,
+        *,
+        scope: builtins.str = ...,
+        service_name: builtins.str = ...,
+        version: builtins.str = ...,
+        client_id: builtins.str = ...,
+        calls: collections.abc.Iterable[Global___CallCountsMsg] | None = ...,
+    ) -> None: ...
+    def ClearField(self, field_name: typing.Literal["calls", b"calls", "client_id", b"client_id", "scope", b"scope", "service_name", b"service_name", "version", b"version"]) -> None: ...
+
+Global___PollServiceRequest: typing_extensions.TypeAlias = PollServiceRequest
+
+@typing.final
+class CallCountsMsg(google.protobuf.message.Message):
+    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+
+    HOST_NAME_FIELD_NUMBER: builtins.int
+    PORT_FIELD_NUMBER: builtins.int
+    ENDED_FIELD_NUMBER: builtins.int
+    FAILED_FIELD_NUMBER: builtins.int
+    RUNNING_FIELD_NUMBER: builtins.int
+    host_name: builtins.str
+    port: builtins.int
+    ended: builtins.int
+    """Calls that have ended since the previous request."""
+    failed: builtins.int
+    """Those of them that failed, and not because of their caller."""
+    running: builtins.int
+    """Calls that run now."""
+    def __init__(
+        self,
+        *,
+        host_name: builtins.str = ...,
+        port: builtins.int = ...,
+        ended: builtins.int = ...,
+        failed: builtins.int = ...,
+        running: builtins.int = ...,
+    ) -> None: ...
+    def ClearField(self, field_name: typing.Literal["ended", b"ended", "failed", b"failed", "host_name", b"host_name", "port", b"port", "running", b"running"]) -> None: ...
+
+Global___CallCountsMsg: typing_extensions.TypeAlias = CallCountsMsg
+
+@typing.final
+class PollServiceResponse(google.protobuf.message.Message):
+    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+
+    VERSION_FIELD_NUMBER: builtins.int
+    MEMBERS_FIELD_NUMBER: builtins.int
+    AFFINITY_KEY_FIELD_NUMBER: builtins.int
+    SAME_HOST_FIRST_FIELD_NUMBER: builtins.int
+    HAS_OWN_RANKING_FIELD_NUMBER: builtins.int
+    version: builtins.str
+    """Changes with the locations, their shares and capacities, and the settings, but not with the loads."""
+    affinity_key: builtins.str
+    """Calls with the same value of this metadata key should go to the same location. Empty: there is no such key."""
+    same_host_first: builtins.bool
+    """Calls should go to locations on the client's host until those are full."""
+    has_own_ranking: builtins.bool
+    """DiscoverTopServices has another ranking than the least load, so only the balancer knows the best location."""
+    @property
+    def members(self) -> google.protobuf.internal.containers.RepeatedCompositeFieldContainer[Global___MemberMsg]: ...
+    def __init__(
+        self,
+        *,
+        version: builtins.str = ...,
+        members: collections.abc.Iterable[Global___MemberMsg] | None = ...,
+        affinity_key: builtins.str = ...,
+        same_host_first: builtins.bool = ...,
+        has_own_ranking: builtins.bool = ...,
+    ) -> None: ...
+    def ClearField(self, field_name: typing.Literal["affinity_key", b"affinity_key", "has_own_ranking", b"has_own_ranking", "members", b"members", "same_host_first", b"same_host_first", "version", b"version"]) -> None: ...
+
+Global___PollServiceResponse: typing_extensions.TypeAlias = PollServiceResponse
+
+@typing.final
+class MemberMsg(google.protobuf.message.Message):
+    DESCRIPTOR: google.protobuf.descriptor.Descriptor
+
+    HOST_NAME_FIELD_NUMBER: builtins.int
+    PORT_FIELD_NUMBER: builtins.int
+    SHARE_FIELD_NUMBER: builtins.int
+    CAPACITY_FIELD_NUMBER: builtins.int
+    REPORTS_LOAD_FIELD_NUMBER: builtins.int
+    LOAD_RATE_FIELD_NUMBER: builtins.int
+    RUNNING_FIELD_NUMBER: builtins.int
+    STARTED_FIELD_NUMBER: builtins.int
+    host_name: builtins.str
+    port: builtins.int
+    share: builtins.float
+    """Its share of the calls, below 1, during a slow start or after failures; 0: none. Unset: the full share."""
+    capacity: builtins.int
+    """The number of calls with which it is full."""
+    reports_load: builtins.bool
+    """Whether it reports its load to the balancer. Only then are the last two fields set."""
+    load_rate: builtins.float
+    """Its own measure of its load, from its load report or from ORCA: 0 is idle, 1 is full."""
+    running: builtins.int
+    """The requests of all clients that it works on now."""
+    started: builtins.int
+    """The requests that it has begun since its start."""
+    def __init__(
+        self,
+        *,
+        host_name: builtins.str = ...,
+        port: builtins.int = ...,
+        share: builtins.float | None = ...,
+        capacity: builtins.int = ...,
+        reports_load: builtins.bool = ...,
+        load_rate: builtins.float | None = ...,
+        running: builtins.int = ...,
+        started: builtins.int | None = ...,
+    ) -> None: ...
+    def HasField(self, field_name: typing.Literal["_load_rate", b"_load_rate", "_share", b"_share", "_started", b"_started", "load_rate", b"load_rate", "share", b"share", "started", b"started"]) -> builtins.bool: ...
+    def ClearField(self, field_name: typing.Literal["_load_rate", b"_load_rate", "_share", b"_share", "_started", b"_started", "capacity", b"capacity", "host_name", b"host_name", "load_rate", b"load_rate", "port", b"port", "reports_load", b"reports_load", "running", b"running", "share", b"share", "started", b"started"]) -> None: ...
+    @typing.overload
+    def WhichOneof(self, oneof_group: typing.Literal["_load_rate", b"_load_rate"]) -> typing.Literal["load_rate"] | None: ...
+    @typing.overload
+    def WhichOneof(self, oneof_group: typing.Literal["_share", b"_share"]) -> typing.Literal["share"] | None: ...
+    @typing.overload
+    def WhichOneof(self, oneof_group: typing.Literal["_started", b"_started"]) -> typing.Literal["started"] | None: ...
+
+Global___MemberMsg: typing_extensions.TypeAlias = MemberMsg

@@ -49,6 +49,11 @@ class ServiceDiscoveryGrpcStub(object):
                 request_serializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.FindXdsRequest.SerializeToString,
                 response_deserializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.FindXdsResponse.FromString,
                 _registered_method=True)
+        self.PollService = channel.unary_unary(
+                '/Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc/PollService',
+                request_serializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.PollServiceRequest.SerializeToString,
+                response_deserializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.PollServiceResponse.FromString,
+                _registered_method=True)
 
 
 class ServiceDiscoveryGrpcServicer(object):
@@ -75,6 +80,14 @@ class ServiceDiscoveryGrpcServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PollService(self, request, context):
+        """For clients that choose a location by themselves: takes the results of their calls, and returns the locations of a
+        service. The answer comes when they differ from the version in the request, or after a second.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ServiceDiscoveryGrpcServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -92,6 +105,11 @@ def add_ServiceDiscoveryGrpcServicer_to_server(servicer, server):
                     servicer.FindXds,
                     request_deserializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.FindXdsRequest.FromString,
                     response_serializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.FindXdsResponse.SerializeToString,
+            ),
+            'PollService': grpc.unary_unary_rpc_method_handler(
+                    servicer.PollService,
+                    request_deserializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.PollServiceRequest.FromString,
+                    response_serializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.PollServiceResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -175,6 +193,33 @@ class ServiceDiscoveryGrpc(object):
             '/Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc/FindXds',
             quaestor__actors_dot_rpc_dot_service__discovery__pb2.FindXdsRequest.SerializeToString,
             quaestor__actors_dot_rpc_dot_service__discovery__pb2.FindXdsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PollService(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc/PollService',
+            quaestor__actors_dot_rpc_dot_service__discovery__pb2.PollServiceRequest.SerializeToString,
+            quaestor__actors_dot_rpc_dot_service__discovery__pb2.PollServiceResponse.FromString,
             options,
             channel_credentials,
             insecure,

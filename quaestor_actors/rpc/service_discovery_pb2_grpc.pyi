@@ -73,7 +73,23 @@ _ServiceDiscoveryGrpcFindXdsType = typing_extensions.TypeVar(
     ],
 )
 
-class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServicesType, _ServiceDiscoveryGrpcDiscoverTopServicesType, _ServiceDiscoveryGrpcFindXdsType]):
+_ServiceDiscoveryGrpcPollServiceType = typing_extensions.TypeVar(
+    '_ServiceDiscoveryGrpcPollServiceType',
+    grpc.UnaryUnaryMultiCallable[
+        quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
+        quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
+    ],
+    grpc.aio.UnaryUnaryMultiCallable[
+        quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
+        quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
+    ],
+    default=grpc.UnaryUnaryMultiCallable[
+        quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
+        quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
+    ],
+)
+
+class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServicesType, _ServiceDiscoveryGrpcDiscoverTopServicesType, _ServiceDiscoveryGrpcFindXdsType, _ServiceDiscoveryGrpcPollServiceType]):
     @typing.overload
     def __init__(self: ServiceDiscoveryGrpcStub[
         grpc.UnaryUnaryMultiCallable[
@@ -87,6 +103,10 @@ class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServi
         grpc.UnaryUnaryMultiCallable[
             quaestor_actors.rpc.service_discovery_pb2.FindXdsRequest,
             quaestor_actors.rpc.service_discovery_pb2.FindXdsResponse,
+        ],
+        grpc.UnaryUnaryMultiCallable[
+            quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
+            quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
         ],
     ], channel: grpc.Channel) -> None: ...
 
@@ -104,6 +124,10 @@ class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServi
             quaestor_actors.rpc.service_discovery_pb2.FindXdsRequest,
             quaestor_actors.rpc.service_discovery_pb2.FindXdsResponse,
         ],
+        grpc.aio.UnaryUnaryMultiCallable[
+            quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
+            quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
+        ],
     ], channel: grpc.aio.Channel) -> None: ...
 
     DiscoverServices: _ServiceDiscoveryGrpcDiscoverServicesType
@@ -114,6 +138,11 @@ class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServi
 
     FindXds: _ServiceDiscoveryGrpcFindXdsType
     """How a client hears of the locations of a service without asking before each call."""
+
+    PollService: _ServiceDiscoveryGrpcPollServiceType
+    """For clients that choose a location by themselves: takes the results of their calls, and returns the locations of a
+    service. The answer comes when they differ from the version in the request, or after a second.
+    """
 
 ServiceDiscoveryGrpcAsyncStub: typing_extensions.TypeAlias = ServiceDiscoveryGrpcStub[
     grpc.aio.UnaryUnaryMultiCallable[
@@ -127,6 +156,10 @@ ServiceDiscoveryGrpcAsyncStub: typing_extensions.TypeAlias = ServiceDiscoveryGrp
     grpc.aio.UnaryUnaryMultiCallable[
         quaestor_actors.rpc.service_discovery_pb2.FindXdsRequest,
         quaestor_actors.rpc.service_discovery_pb2.FindXdsResponse,
+    ],
+    grpc.aio.UnaryUnaryMultiCallable[
+        quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
+        quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse,
     ],
 ]
 
@@ -154,5 +187,15 @@ class ServiceDiscoveryGrpcServicer(metaclass=abc.ABCMeta):
         context: _ServicerContext,
     ) -> typing.Union[quaestor_actors.rpc.service_discovery_pb2.FindXdsResponse, collections.abc.Awaitable[quaestor_actors.rpc.service_discovery_pb2.FindXdsResponse]]:
         """How a client hears of the locations of a service without asking before each call."""
+
+    @abc.abstractmethod
+    def PollService(
+        self,
+        request: quaestor_actors.rpc.service_discovery_pb2.PollServiceRequest,
+        context: _ServicerContext,
+    ) -> typing.Union[quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse, collections.abc.Awaitable[quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse]]:
+        """For clients that choose a location by themselves: takes the results of their calls, and returns the locations of a
+        service. The answer comes when they differ from the version in the request, or after a second.
+        """
 
 def add_ServiceDiscoveryGrpcServicer_to_server(servicer: ServiceDiscoveryGrpcServicer, server: typing.Union[grpc.Server, grpc.aio.Server]) -> None: ...

@@ -8,8 +8,9 @@ from typing import Any, Protocol
 import grpc
 
 from quaestor_actors.rpc import load_reporting_pb2, process_admin_pb2
+from quaestor_actors.serving.server_errors import SERVER_ERRORS
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.orca import ORCA_SERVICE, SERVER_ERRORS, OrcaTrailer
+from quaestor_actors.worker.orca import ORCA_SERVICE, OrcaTrailer
 from quaestor_actors.worker.own_threads import OnThreads, threads_of
 
 CONTROL_PACKAGES = ("grpc.health.", "grpc.reflection.", "grpc.channelz.")

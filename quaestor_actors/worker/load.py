@@ -248,6 +248,8 @@ class ServiceLoad:
                 ),
                 started_requests=self._started,
                 reports_orca=self.reports_orca,
+                # A service that only uses `request` does not count its failures. Its clients do.
+                failed_requests=self._meter.failed if self.reports_orca or self._meter.failed else None,
             )
 
 

@@ -24,19 +24,6 @@ TRAILER = "endpoint-load-metrics-bin"
 
 ORCA_SERVICE = "xds.service.orca.v3.OpenRcaService"
 
-SERVER_ERRORS = frozenset(
-    (
-        grpc.StatusCode.UNKNOWN,
-        grpc.StatusCode.DEADLINE_EXCEEDED,
-        grpc.StatusCode.UNIMPLEMENTED,
-        grpc.StatusCode.INTERNAL,
-        grpc.StatusCode.UNAVAILABLE,
-        grpc.StatusCode.DATA_LOSS,
-    )
-)
-"""The server's own failures, as OpenTelemetry defines them. A server that fails quickly would look like a fast one, so
-clients subtract these: https://opentelemetry.io/docs/specs/semconv/rpc/grpc/"""
-
 REFRESH_S = 0.1
 """How often a report is made anew. A client also gets reports out of band at most this often."""
 

@@ -24,7 +24,7 @@ class Frontend:
     def __init__(self, directory: Path, number: int, *, count: int) -> None:
         self.exchange = HandOutExchange(directory, number=number, count=count)
         self.heard: asyncio.Queue[Sequence[Location]] = asyncio.Queue()
-        self.exchange.start(self.heard.put_nowait)
+        self.exchange.start(self.heard.put_nowait, self.heard.put_nowait)
 
     async def next(self) -> Sequence[Location]:
         return await asyncio.wait_for(self.heard.get(), DEADLINE_S)

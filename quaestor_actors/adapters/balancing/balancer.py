@@ -16,8 +16,8 @@ import random
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Container, Iterable, Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, assert_never
@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, assert_never
 from quaestor_actors.adapters.balancing.frontend import Frontend, FrontendState
 from quaestor_actors.adapters.balancing.hand_outs import HandOutExchange
 from quaestor_actors.adapters.balancing.load_watch import LoadWatch
+from quaestor_actors.adapters.balancing.service_polls import Reply, ServicePolls
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.server_connection import Credentials
 from quaestor_actors.adapters.connections.tls import channel_credentials
@@ -36,6 +37,7 @@ from quaestor_actors.adapters.health.grpc_health import (
 )
 from quaestor_actors.adapters.ranking_plugin import ranking_of
 from quaestor_actors.adapters.records.tally import Tally
+from quaestor_actors.core.balancing.ejection import Calls, MemberErrors
 from quaestor_actors.core.balancing.live_view import (
     Connect,
     Disconnect,
@@ -62,13 +64,25 @@ from quaestor_actors.core.balancing.live_view import (
 )
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.objections import Protocols, find_objection
-from quaestor_actors.core.balancing.ranking import Ranking
+from quaestor_actors.core.balancing.orca import OrcaLoad
+from quaestor_actors.core.balancing.ranking import LeastLoaded, Ranking
+from quaestor_actors.core.balancing.traffic import (
+    ClientReport,
+    LocationEjected,
+    LocationRestored,
+    Service,
+    SharesChanged,
+    Traffic,
+)
+from quaestor_actors.core.balancing.traffic import Effect as TrafficEffect
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.metrics.tallies import discover_file
 from quaestor_actors.core.offer_question import OfferQuestion
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.clients import XdsClient, XdsRejected
+from quaestor_actors.core.xds.names import resource_name
+from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest
 
 if TYPE_CHECKING:
     from quaestor_actors.adapters.dns.location_watch import LocationWatch
@@ -81,6 +95,12 @@ HEARTBEAT_INTERVAL_S = 300.0
 SUCCESSOR_TRIES = 3
 """So many new connections look for a successor on the port of a service's last location when that says NOT_SERVING.
 While two processes listen, a connection may reach either."""
+
+DRAIN_POLLS_AFTER_S = 0.02
+"""The time in which a balancer that stops ceases to accept requests."""
+
+TRAFFIC_TICK_S = 0.2
+"""How often probations and slow starts advance, while there are any."""
 
 NEWS_PAUSE_S = 0.02
 """The pause after which the loop hears of further hand-outs. Waking it for each would take longer than the answer."""
@@ -99,7 +119,7 @@ class BalancerServing:
     """The first view is complete. The balancer reports SERVING as soon as `on_notice` has returned from this."""
 
 
-Notice = LocationOffered | LocationWithheld | BalancerServing | XdsRejected
+Notice = LocationOffered | LocationWithheld | LocationEjected | LocationRestored | BalancerServing | XdsRejected
 """The notices for the owner: which locations get clients, which do not, and why; and what clients of xDS reject."""
 
 
@@ -118,6 +138,11 @@ class LocationStatus:
     report_age_s: float | None
     weight: float | None = None
     """Its weight for clients of xDS. Without xDS its request capacity, which divides its load. None: not offered."""
+    errors: MemberErrors = field(default_factory=MemberErrors)
+    counts_failures: bool = False
+    """Its server reports these errors itself. Otherwise they are those that clients report to this balancer."""
+    share: float = 1.0
+    """Compared with the other locations: less than 1 during a slow start or a probation, 0 while it is ejected."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -210,7 +235,7 @@ class Balancer:
 
     def drain(self, grace_s: float) -> None:
         """Report NOT_SERVING, finish running requests within `grace_s` seconds, and stop listening."""
-        self._loop.call(self._engine.frontend.drain(grace_s)).result()
+        self._loop.call(self._engine.drain(grace_s)).result()
 
     def stop(self) -> None:
         """Stop listening and watching at once, and end the thread. A second call has no effect."""
@@ -231,7 +256,9 @@ class Balancer:
             port=self._port,
             state=self._engine.frontend.state,
             requests_answered=self._engine.frontend.requests_answered,
-            locations=tuple(_location_status(entry, self._engine.xds, now=now) for entry in entries),
+            locations=tuple(
+                _location_status(entry, self._engine.xds, self._engine.traffic, now=now) for entry in entries
+            ),
         )
 
 
@@ -259,6 +286,15 @@ class _Engine:
         self._exchange = exchange
         self._on_notice = on_notice
         self._ranking = ranking
+        self.traffic = Traffic(lambda service: spec.find_service(resource_name(*service)))
+        self._traffic_tick: asyncio.TimerHandle | None = None
+        self._polls = ServicePolls(
+            spec,
+            view=lambda: self.view,
+            traffic=self.traffic,
+            on_report=self._client_reported,
+            has_own_ranking=not isinstance(ranking, LeastLoaded),
+        )
         self._turn = threading.Lock()
         """Held while the view is replaced."""
         self._news = deque[Location]()
@@ -316,6 +352,7 @@ class _Engine:
 
     def discover_top(self, *, scope: str, service_name: str, max_count: int) -> tuple[Location, ...]:
         """Answer `DiscoverTopServices`."""
+        shares, drawn = self.traffic.draw((scope, service_name), self._random.random)
         with self._turn:
             locations, self.view = discover_top(
                 self.view,
@@ -324,12 +361,55 @@ class _Engine:
                 max_count=max_count,
                 ranking=self._ranking,
                 now=time.monotonic(),
+                shares=shares,
+                drawn=drawn,
             )
         self._news.extend(locations)
         if not self._is_told:
             self._is_told = True
             self._loop.post(self._hear)
         return locations
+
+    def poll(self, request: PollServiceRequest, reply: Reply) -> None:
+        """Answer `PollService`."""
+        self._polls.take(request, reply)
+
+    def _client_reported(self, report: ClientReport) -> None:
+        if self._exchange is not None:
+            self._exchange.pass_on(report)
+        self._take_client_report(report)
+
+    def _xds_client_reported(
+        self,
+        client: str,
+        service: Service,
+        calls: Mapping[Location, Calls],
+        running: Mapping[Location, int],
+        has_caller_errors: bool,  # noqa: FBT001 - a callback
+    ) -> None:
+        self._client_reported(ClientReport(client, service, calls, running, has_caller_errors))
+
+    def _take_client_report(self, report: ClientReport) -> None:
+        self._perform_for_traffic(self.traffic.take_client_report(report, now=self._loop.time()))
+
+    def _perform_for_traffic(self, effects: Iterable[TrafficEffect]) -> None:
+        for effect in effects:
+            if isinstance(effect, SharesChanged):
+                self._refresh({effect.service})
+            else:
+                self._on_notice(effect)
+        if self._traffic_tick is None and self.traffic.needs_time:
+            self._traffic_tick = self._loop.call_later(TRAFFIC_TICK_S, self._advance_traffic)
+
+    def _advance_traffic(self) -> None:
+        self._traffic_tick = None
+        self._perform_for_traffic(self.traffic.advance(self._loop.time()))
+
+    def _refresh(self, services: set[Service]) -> None:
+        """Let the clients that choose by themselves hear of services that may have changed."""
+        self._polls.refresh(services)
+        if self.xds is not None:
+            self.xds.refresh(services)
 
     def _hear(self) -> None:
         """Take note of the latest hand-outs, and look for the next ones when they are due."""
@@ -369,6 +449,7 @@ class _Engine:
             is_in_xds=None if self.xds is None else self.xds.is_published,
             has_dns_address=None if self._dns is None else self._dns.has_address,
             without_grpc=self._without_grpc,
+            traffic=self.traffic,
         )
         return tuple(find_objection(self.view, question, protocols) for question in questions)
 
@@ -380,6 +461,7 @@ class _Engine:
         """Apply a load report."""
         if self.xds is not None:
             self.xds.load_reported(registration.location, report)
+        self._perform_for_traffic(self.traffic.take_load_report(registration.location, report, now=self._loop.time()))
         self._apply(LoadReported(registration=registration, report=report))
 
     def load_pushed(self, registration: Registration, report: LoadReport) -> None:
@@ -398,13 +480,22 @@ class _Engine:
         self._apply(LoadFailed(registration=registration, reason=reason, is_busy=True))
 
     def load_refused(self, registration: Registration, reason: str) -> None:
-        """Apply that a location does not report its load."""
-        self._apply(LoadFailed(registration=registration, reason=reason, is_refusal=True))
+        """Apply that a location does not report its load. With a configured capacity, it is ranked by an estimate."""
+        location = registration.location
+        self.traffic.take_refusal(location)
+        if self._spec.find_service(resource_name(location.scope, location.service_name)).request_capacity is None:
+            self._apply(LoadFailed(registration=registration, reason=reason, is_refusal=True))
+        else:
+            self._apply(LoadReported(registration=registration, report=self.traffic.estimate_load(location)))
+
+    def orca_reported(self, registration: Registration, load: OrcaLoad | None) -> None:
+        """Take the ORCA report of a location that does not report its load otherwise."""
+        self.traffic.take_orca(registration.location, load)
 
     async def start(self) -> int:
         """Listen to other frontends, then to clients; return the port."""
         if self._exchange is not None:
-            self._exchange.start(self._handed_out_elsewhere)
+            self._exchange.start(self._handed_out_elsewhere, self._take_client_report)
         port = await self.frontend.start()
         if self._dns is not None:
             await self._dns.start()
@@ -423,13 +514,24 @@ class _Engine:
             view=lambda: self.view,
             note_demand=self._loads.note_demand,
             on_rejection=self._on_notice,
+            traffic=self.traffic,
+            on_calls=self._xds_client_reported,
         )
         await control_plane.start()
         return control_plane
 
+    async def drain(self, grace_s: float) -> None:
+        """Stop answering clients; running requests get this time."""
+        # Afterwards, so that the clients' next requests are refused.
+        asyncio.get_running_loop().call_later(DRAIN_POLLS_AFTER_S, self._polls.release_all)
+        await self.frontend.drain(grace_s)
+
     async def close(self) -> None:
         """Stop everything at once."""
         await self.frontend.drain(0)
+        self._polls.release_all()
+        if self._traffic_tick is not None:
+            self._traffic_tick.cancel()
         if self.xds is not None:
             await self.xds.close()
         if self._news_pause is not None:
@@ -476,10 +578,24 @@ class _Engine:
             self.view, effects = decide(before, event, now=self._loop.time())
         for effect in effects:
             self._perform(effect)
-        if self.xds is not None and (effects or not isinstance(event, LoadAsked | LoadReported)):
-            self.xds.refresh(_services_of(event, before, self.view))
+        if isinstance(event, LocationsChanged | LocationsUpdated):
+            self._refresh(_services_of(event, before, self.view))
+        elif effects or _changes_use(event, before, self.view):
+            self._follow_traffic(event.registration)
+            self._refresh(_services_of(event, before, self.view))
         if self.frontend.state is FrontendState.WAITING and self._has_registrations:
             self._await_first_view(event)
+
+    def _follow_traffic(self, registration: Registration) -> None:
+        entry, now = self.view.entry(registration), self._loop.time()
+        if entry is None:
+            return
+        if entry.health in {Health.SERVING, Health.BUSY}:
+            is_new = self.frontend.state is not FrontendState.WAITING
+            effects = self.traffic.follow(registration, is_usable=entry.is_usable, is_new=is_new, now=now)
+        else:
+            effects = self.traffic.forget(registration, now=now)
+        self._perform_for_traffic(effects)
 
     def _await_first_view(self, event: Event) -> None:
         """Start serving when it is known for every location whether clients can be sent there."""
@@ -503,6 +619,7 @@ class _Engine:
                 self._successor_tries.pop(registration, None)
                 self._loads.stop(registration)
                 self._health.remove(registration)
+                self._perform_for_traffic(self.traffic.forget(registration, now=self._loop.time()))
                 if self.xds is not None:
                     self.xds.lost(registration)
             case StartAskingLoad(registration=registration):
@@ -538,6 +655,15 @@ class _Engine:
         return self._credentials[tls]
 
 
+def _changes_use(
+    event: HealthChanged | LoadAsked | LoadReported | LoadFailed, before: LiveView, after: LiveView
+) -> bool:
+    """Return whether an event may change which locations clients get. Most only repeat what is known."""
+    if not isinstance(event, LoadFailed):
+        return isinstance(event, HealthChanged)
+    return before.entry(event.registration) != after.entry(event.registration)
+
+
 def _services_of(event: Event, before: LiveView, after: LiveView) -> set[tuple[str, str]]:
     """Return the scopes and names of the services that an event may have changed."""
     match event:
@@ -550,7 +676,8 @@ def _services_of(event: Event, before: LiveView, after: LiveView) -> set[tuple[s
     return {(location.scope, location.service_name) for location in locations}
 
 
-def _location_status(entry: LiveEntry, xds: ControlPlane | None, *, now: float) -> LocationStatus:
+def _location_status(entry: LiveEntry, xds: ControlPlane | None, traffic: Traffic, *, now: float) -> LocationStatus:
+    location = entry.registration.location
     candidate = entry.candidate or entry.busy_candidate
     return LocationStatus(
         registration=entry.registration,
@@ -561,6 +688,9 @@ def _location_status(entry: LiveEntry, xds: ControlPlane | None, *, now: float) 
         handed_out=0 if candidate is None else candidate.handed_out,
         report_age_s=None if entry.reported_at is None else now - entry.reported_at,
         weight=_weight_of(entry, xds),
+        errors=traffic.describe(location, now=now),
+        counts_failures=traffic.counts_failures(location),
+        share=traffic.find_shares((location.scope, location.service_name)).get(location, 1.0),
     )
 
 

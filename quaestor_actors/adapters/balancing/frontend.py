@@ -9,6 +9,8 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass
 from enum import StrEnum
 from functools import lru_cache, partial
 from typing import Any, NamedTuple, Protocol
@@ -40,7 +42,7 @@ MAX_NAME_LENGTH = 1024
 """The longest scope or service name in a request, in characters."""
 
 MAX_REQUEST_SIZE = 65_536
-"""In bytes; the largest sensible request is two names and a number."""
+"""In bytes. The largest request is a client's report, and clients keep that below this size."""
 
 MAX_CONVERSATIONS = 100
 """The number of clients that may use reflection at the same time. Each takes a thread until it has finished."""
@@ -77,6 +79,10 @@ class Discovery(Protocol):
 
     def discover_top(self, *, scope: str, service_name: str, max_count: int) -> Sequence[Location]:
         """Return usable locations, best first; all if `max_count` is 0."""
+        ...
+
+    def poll(self, request: service_discovery_pb2.PollServiceRequest, reply: Callable[[bytes], None]) -> None:
+        """Take a request of `PollService` on the loop, and reply within a second."""
         ...
 
 
@@ -150,6 +156,15 @@ class _Question(NamedTuple):
     arrived_at: float
 
 
+@dataclass(slots=True)
+class _Poll:
+    """A request of `PollService`."""
+
+    request: service_discovery_pb2.PollServiceRequest
+    response: Future[bytes | None] | None = None
+    """Set when the loop gets the request. Its result is None if the first view is not complete."""
+
+
 class _DiscoveryService:
     """Translates between gRPC messages and `Discovery`."""
 
@@ -179,6 +194,10 @@ class _DiscoveryService:
             request_deserializer=decoder(service_discovery_pb2.FindXdsRequest.FromString),
             response_serializer=service_discovery_pb2.FindXdsResponse.SerializeToString,
         )
+        handlers["PollService"] = grpc.unary_unary_rpc_method_handler(
+            Method(partial(self._answer_poll, loop), OnArrival(partial(self._admit_poll, loop))),
+            request_deserializer=_poll,
+        )
         add_methods(server, _FULL_SERVICE_NAME, handlers)
 
     def open(self) -> None:
@@ -187,7 +206,7 @@ class _DiscoveryService:
         for answer in list(self._waiting):
             self._release(answer)
 
-    def _admit(self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None]) -> None:
+    def _admit(self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], _request: object) -> None:
         """Delay an answer until the first view is complete; after the timeout, an incomplete view has to do."""
         if self._is_open:
             answer()
@@ -203,6 +222,38 @@ class _DiscoveryService:
     def _release(self, answer: Callable[[], None]) -> None:
         self._waiting.pop(answer).cancel()
         answer()
+
+    def _admit_poll(self, loop: asyncio.AbstractEventLoop, answer: Callable[[], None], poll: object) -> None:
+        """Delay an answer until the loop has the response, so that no thread waits for it."""
+        if isinstance(poll, _Poll):
+            self._pass_poll(loop, poll).add_done_callback(lambda _: answer())
+        else:
+            answer()
+
+    def _pass_poll(self, loop: asyncio.AbstractEventLoop, poll: _Poll) -> Future[bytes | None]:
+        response = poll.response = Future()
+
+        def take() -> None:
+            if self._is_open:
+                self._discovery.poll(poll.request, response.set_result)
+            else:
+                # The client would drop the locations that are not checked yet.
+                response.set_result(None)
+
+        loop.call_soon_threadsafe(self._wait, take)
+        return response
+
+    def _answer_poll(self, loop: asyncio.AbstractEventLoop, poll: _Poll | str, context: grpc.ServicerContext) -> bytes:
+        if isinstance(poll, str):
+            context.abort(grpc.StatusCode.INVALID_ARGUMENT, poll)
+        if poll.response is None:
+            # No gate has seen the request. This runs on one of a few threads, so it must not wait for a change.
+            poll.request.ClearField("version")
+        if (response := (poll.response or self._pass_poll(loop, poll)).result()) is None:
+            context.abort(
+                grpc.StatusCode.UNAVAILABLE, "the balancer has just started and has not checked all locations"
+            )
+        return response
 
     def _find_xds(self, request: Any, context: grpc.ServicerContext) -> service_discovery_pb2.FindXdsResponse:
         refuse_undecodable(request, context)
@@ -245,11 +296,27 @@ def _question(raw: bytes) -> _Question | str:
     scope, service_name, max_count = request.scope, request.service_name, request.max_count
     if max_count < 0:
         return f"max_count must be 0 (all) or more, got {max_count}"
-    if len(scope) > MAX_NAME_LENGTH:
-        return f"scope must be at most {MAX_NAME_LENGTH} characters, got {len(scope)}"
-    if len(service_name) > MAX_NAME_LENGTH:
-        return f"service_name must be at most {MAX_NAME_LENGTH} characters, got {len(service_name)}"
+    if len(scope) > MAX_NAME_LENGTH or len(service_name) > MAX_NAME_LENGTH:
+        return _check_names(scope=scope, service_name=service_name)
     return _Question(scope, service_name, max_count, arrived_at)
+
+
+def _poll(raw: bytes) -> _Poll | str:
+    """Return a request of `PollService`, or what is wrong with it."""
+    try:
+        request = service_discovery_pb2.PollServiceRequest.FromString(raw)
+    except DecodeError:
+        return NO_MESSAGE
+    error = _check_names(scope=request.scope, service_name=request.service_name, client_id=request.client_id)
+    return error or _Poll(request)
+
+
+def _check_names(**names: str) -> str:
+    """Return an error if one of these fields is too long; empty: none is."""
+    for field, name in names.items():
+        if len(name) > MAX_NAME_LENGTH:
+            return f"{field} must be at most {MAX_NAME_LENGTH} characters, got {len(name)}"
+    return ""
 
 
 @lru_cache(maxsize=4096)

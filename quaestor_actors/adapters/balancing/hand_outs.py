@@ -1,5 +1,7 @@
 """Frontends that share a port notify each other of their hand-outs, to send their clients to different places.
 
+They also pass on the reports of their clients, so that all of them eject the same members.
+
 Each frontend has a datagram socket, named by its number, in a directory that only its user can enter. Messages to a
 frontend that is restarting are lost. That does no harm, because the workers' reports soon include the same requests. A
 socket receives nothing after its file was removed, so each frontend checks its own file and makes it again.
@@ -13,10 +15,13 @@ import logging
 import os
 import socket
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
+from typing import Any
 
+from quaestor_actors.core.balancing.ejection import Calls
+from quaestor_actors.core.balancing.traffic import ClientReport
 from quaestor_actors.core.location import Location
 
 _PER_DATAGRAM = 100
@@ -48,14 +53,15 @@ class HandOutExchange:
         self._number = number
         self._others = [other for other in range(1, count + 1) if other != number]
         self._listener: Listener = lambda _: None
+        self._on_report: Callable[[ClientReport], None] = lambda _: None
         self._socket: socket.socket | None = None
         self._folder = -1
         self._next_look: asyncio.TimerHandle | None = None
         self._has_failed = False
 
-    def start(self, listener: Listener) -> None:
-        """Make the socket, and call the listener with the hand-outs of other frontends."""
-        self._listener = listener
+    def start(self, listener: Listener, on_report: Callable[[ClientReport], None]) -> None:
+        """Make the socket, and call the functions with the hand-outs and the reports of other frontends."""
+        self._listener, self._on_report = listener, on_report
         self._ensure_socket()
 
     def _ensure_socket(self) -> None:
@@ -95,12 +101,19 @@ class HandOutExchange:
 
     def notify(self, locations: Sequence[Location]) -> None:
         """Notify the other frontends of new hand-outs: each location as often as it was handed out."""
-        if self._socket is None:
-            return
         services: dict[tuple[str, str], Counter[Location]] = {}
         for location in locations:
             services.setdefault((location.scope, location.service_name), Counter())[location] += 1
-        for datagram in chain.from_iterable(map(_encoded, services.values())):
+        self._send(chain.from_iterable(map(_encoded, services.values())))
+
+    def pass_on(self, report: ClientReport) -> None:
+        """Send the other frontends the report of a client."""
+        self._send(_encode_report(report))
+
+    def _send(self, datagrams: Iterable[bytes]) -> None:
+        if self._socket is None:
+            return
+        for datagram in datagrams:
             for other in self._others:
                 try:
                     self._socket.sendto(datagram, self._path(other))
@@ -134,7 +147,10 @@ class HandOutExchange:
                 datagram = self._socket.recv(_MAX_SIZE)
             except BlockingIOError:
                 return
-            listener(_decode(datagram))
+            if isinstance(content := json.loads(datagram), dict):
+                self._on_report(_decode_report(content))
+            else:
+                listener(_decode(content))
 
 
 def _name(number: int) -> str:
@@ -150,8 +166,34 @@ def _encoded(hand_outs: Counter[Location]) -> Iterator[bytes]:
         yield json.dumps(content, separators=(",", ":")).encode()
 
 
-def _decode(datagram: bytes) -> tuple[Location, ...]:
-    scope, service_name, places = json.loads(datagram)
+def _encode_report(report: ClientReport) -> Iterator[bytes]:
+    """Yield a report in parts, each as that of another client: a report replaces the previous one of its client."""
+    places = [
+        (each.host_name, each.port, each.use_tls, *report.calls.get(each, Calls()), report.running.get(each, 0))
+        for each in {**report.calls, **report.running}
+    ]
+    for start in range(0, max(1, len(places)), _PER_DATAGRAM):
+        content = {
+            "client": f"{report.client} {start}",
+            "service": report.service,
+            "places": places[start : start + _PER_DATAGRAM],
+            "has_caller_errors": report.has_caller_errors,
+        }
+        yield json.dumps(content, separators=(",", ":")).encode()
+
+
+def _decode_report(content: dict[str, Any]) -> ClientReport:
+    scope, service_name = content["service"]
+    calls: dict[Location, Calls] = {}
+    running: dict[Location, int] = {}
+    for host_name, port, use_tls, ended, failed, count in content["places"]:
+        location = Location(scope=scope, service_name=service_name, host_name=host_name, port=port, use_tls=use_tls)
+        calls[location], running[location] = Calls(ended, failed), count
+    return ClientReport(content["client"], (scope, service_name), calls, running, content["has_caller_errors"])
+
+
+def _decode(content: list[Any]) -> tuple[Location, ...]:
+    scope, service_name, places = content
     found: list[Location] = []
     for host_name, port, use_tls, times in places:
         location = Location(scope=scope, service_name=service_name, host_name=host_name, port=port, use_tls=use_tls)

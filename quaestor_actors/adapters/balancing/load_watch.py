@@ -1,4 +1,4 @@
-"""Follows the loads of serving locations by `WatchLoad` and `ReportLoad`.
+"""Follows the loads of serving locations by `WatchLoad` and `ReportLoad`, or else by ORCA.
 
 `core.balancing.load_schedule` decides which location is watched or asked, and when. This module makes the calls.
 """
@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, Protocol, assert_never
 
 import grpc
+from google.protobuf.message import DecodeError
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.server_connection import brief, connection_failure, with_retry
@@ -26,11 +27,19 @@ from quaestor_actors.core.balancing.load_schedule import (
     WatchEnd,
     WatchLoad,
 )
+from quaestor_actors.core.balancing.orca import OrcaLoad, orca_load_from_wire
 from quaestor_actors.core.location import Registration
-from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
+from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, orca_pb2
 
 MIN_READ_PAUSE_S = 0.002
 """The shortest time between two reads of a watch. Workers with our library send at most one report in 5 ms."""
+
+ORCA_METHOD = "/xds.service.orca.v3.OpenRcaService/StreamCoreMetrics"
+
+ORCA_INTERVAL_S = 1
+"""How often the balancer wants a report. A server may have a longer minimum: 30 s by default in gRPC for Go."""
+
+ORCA_RETRY_S = 5.0
 
 _END_OF_WATCH = {
     grpc.StatusCode.UNIMPLEMENTED: WatchEnd.UNKNOWN,
@@ -60,6 +69,9 @@ class LoadListener(Protocol):
     def load_refused(self, registration: Registration, reason: str) -> None:
         """The server is alive, but does not report its load."""
 
+    def orca_reported(self, registration: Registration, load: OrcaLoad | None) -> None:
+        """Such a server has sent a report by ORCA; None: its stream of reports has ended."""
+
 
 @dataclass(slots=True, kw_only=True)
 class _Server:
@@ -78,10 +90,12 @@ class _OpenCalls:
     request: load_reporting_pb2.LoadReportRequest
     watching: asyncio.Task[None] | None = None
     question: asyncio.Task[None] | None = None
+    may_watch_orca: bool = True
+    orca: asyncio.Task[None] | None = None
 
     def cancel(self) -> None:
         """Cancel the open calls."""
-        for task in (self.watching, self.question):
+        for task in (self.watching, self.question, self.orca):
             if task is not None:
                 task.cancel()
 
@@ -126,6 +140,7 @@ class LoadWatch:
         self._calls[registration] = _OpenCalls(
             server=server,
             request=load_reporting_pb2.LoadReportRequest(scope=location.scope, service_name=location.service_name),
+            may_watch_orca=is_watchable,
         )
         self._perform(self._schedule.start(registration, is_watchable=is_watchable, now=self._loop.time()))
 
@@ -166,6 +181,9 @@ class LoadWatch:
                 case Fail(key, reason, is_busy=True):
                     self._listener.load_busy(key, reason)
                 case Fail(key, reason, is_refusal=True):
+                    calls = self._calls[key]
+                    if calls.may_watch_orca and calls.orca is None:
+                        calls.orca = self._loop.spawn(self._watch_orca(key, calls))
                     self._listener.load_refused(key, reason)
                 case Fail(key, reason):
                     self._listener.load_failed(key, reason)
@@ -200,6 +218,27 @@ class LoadWatch:
             reason = self._reason(registration, calls, error)
         effects = self._schedule.watch_ended(registration, end, reason=reason, now=self._loop.time())
         self._perform(effects)
+
+    async def _watch_orca(self, registration: Registration, calls: _OpenCalls) -> None:
+        request = orca_pb2.OrcaLoadReportRequest()
+        request.report_interval.seconds = ORCA_INTERVAL_S
+        method: Any = calls.server.channel.unary_stream(ORCA_METHOD)
+        while True:
+            call, has_reported = method(request.SerializeToString()), False
+            try:
+                async for raw in call:
+                    self._listener.orca_reported(registration, _orca_load(raw))
+                    has_reported = True
+                    await asyncio.sleep(MIN_READ_PAUSE_S)
+            except grpc.aio.AioRpcError as error:
+                if not has_reported and error.code() is not grpc.StatusCode.UNAVAILABLE:
+                    # It has no such method, or does not let us call it.
+                    return
+            finally:
+                call.cancel()
+            if has_reported:
+                self._listener.orca_reported(registration, None)
+            await asyncio.sleep(ORCA_RETRY_S)
 
     async def _ask(self, registration: Registration, calls: _OpenCalls) -> None:
         self._listener.load_asked(registration)
@@ -255,6 +294,18 @@ async def _never_answers(_registration: Registration, _timeout_s: float) -> bool
     return False
 
 
+def _orca_load(raw: bytes) -> OrcaLoad | None:
+    try:
+        report = orca_pb2.OrcaLoadReport.FromString(raw)
+    except DecodeError:
+        return None
+    return orca_load_from_wire(
+        application_utilization=report.application_utilization,
+        cpu_utilization=report.cpu_utilization,
+        calls_per_s=report.rps_fractional,
+    )
+
+
 def _report(response: load_reporting_pb2.LoadReportResponse) -> LoadReport:
     stats = response.server_stats
     return load_report_from_wire(
@@ -266,4 +317,5 @@ def _report(response: load_reporting_pb2.LoadReportResponse) -> LoadReport:
         server_memory_usage_percent=stats.server_memory_usage_percent,
         started_requests=response.started_requests if response.HasField("started_requests") else None,
         reports_orca=response.reports_orca,
+        failed_requests=response.failed_requests if response.HasField("failed_requests") else None,
     )

@@ -25,8 +25,9 @@ _UNDECODABLE: Final = object()
 
 log = logging.getLogger(__name__)
 
-Gate = Callable[[Callable[[], None]], None]
-"""Runs a function: at once, or later on any thread. It must not block."""
+Gate = Callable[[Callable[[], None], Any], None]
+"""Gets a function that answers a request, and the request if it is known by then. It runs the function at once, or
+later on any thread, and must not block."""
 
 _ENDED: Final = Future[None]()
 _ENDED.set_result(None)
@@ -83,7 +84,7 @@ class OnArrival(ThreadPoolExecutor):
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         """Ask for the message of a call. `fn` runs the first of the other arguments in the call's context."""
         if (grpc_own := _GRPC) is None or len(args) != _ARGUMENTS:
-            self._pass(lambda: super(OnArrival, self).submit(fn, *args, **kwargs))
+            self._pass(lambda: super(OnArrival, self).submit(fn, *args, **kwargs), None)
             return _ENDED
         run, rpc_event, state, behaviour, _, decode, encode = args
         receive = grpc_own.receive_message(state, rpc_event.call, decode)
@@ -99,7 +100,7 @@ class OnArrival(ThreadPoolExecutor):
             ended = receive(event)
             message, state.request = state.request, None
             if message is not None:
-                self._pass(answer)
+                self._pass(answer, message)
             elif grpc_own.is_active(state):
                 # The client ended the call without a message. gRPC knows how to refuse that.
                 super(OnArrival, self).submit(fn, *args)
@@ -109,11 +110,11 @@ class OnArrival(ThreadPoolExecutor):
         rpc_event.call.start_server_batch((grpc_own.operation(0),), received)
         return _ENDED
 
-    def _pass(self, function: Callable[[], Any]) -> None:
+    def _pass(self, function: Callable[[], Any], request: Any) -> None:
         if self._gate is None:
             function()
         else:
-            self._gate(function)
+            self._gate(function, request)
 
 
 class OwnThreads(ThreadPoolExecutor):

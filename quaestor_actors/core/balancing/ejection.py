@@ -11,7 +11,7 @@ changes in place, because a channel records each call.
 from __future__ import annotations
 
 import math
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeVar
 
@@ -98,6 +98,22 @@ def fails_clearly_more(own: Calls, others: Calls, *, evidence: float = EVIDENCE)
     return _log_likelihood(own) + _log_likelihood(others) - _log_likelihood(own.plus(others)) >= evidence
 
 
+def draw_member(shares: Mapping[K, float], *, others: int, chance: float) -> K | None:
+    """Return which of the members with a fixed share gets a call; None: one of the others, which go by their load.
+
+    Args:
+        shares: The members with a fixed share, compared with 1 for each of the others.
+        others: The number of the others.
+        chance: A random number from 0 to 1.
+    """
+    point = chance * (others + sum(shares.values()))
+    for key, share in shares.items():
+        point -= share
+        if point < 0:
+            return key
+    return None
+
+
 def _is_higher(own: Calls, others: Calls) -> bool:
     has_higher_odds = own.failed * (others.ended - others.failed) >= ODDS_RATIO * others.failed * (
         own.ended - own.failed
@@ -132,6 +148,8 @@ class MemberErrors:
 
     total: Calls = _NONE
     """All recorded calls."""
+    recent: Calls = _NONE
+    """Those behind the error rate, in which older ones count less."""
     error_rate: float | None = None
     """Of the recent calls, from 0 to 1; None: there are none."""
     ejection: Ejection | None = None
@@ -253,15 +271,18 @@ class Ejections(Generic[K]):
         if len(self._restrictions) == len(self._members):
             self._restrictions, self.shares = {}, {}
 
-    def describe(self, key: K) -> MemberErrors:
-        """Return what is known about a member. Another thread may call this."""
+    def describe(self, key: K, *, now: float | None = None) -> MemberErrors:
+        """Return what is known about a member, now or at the last call of its service. Another thread may call this."""
         member, restriction = self._members.get(key), self._restrictions.get(key)
         if member is None:
             return MemberErrors()
         ended, failed = member.recently_ended, member.recently_failed
+        age_s = 0.0 if now is None or self._halved_at is None else max(0.0, now - self._halved_at)
+        has_rate = ended * 0.5 ** (age_s / HALF_LIFE_S) >= FORGOTTEN_CALLS or (ended > 0 and key in self.shares)
         return MemberErrors(
             total=Calls(member.ended, member.failed),
-            error_rate=min(failed / ended, 1.0) if ended >= FORGOTTEN_CALLS else None,
+            recent=Calls(round(ended), round(failed)),
+            error_rate=min(failed / ended, 1.0) if has_rate else None,
             ejection=restriction.ejection if restriction is not None and key in self.shares else None,
         )
 

@@ -21,6 +21,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
 from itertools import chain
+from types import MappingProxyType
 from typing import NamedTuple, assert_never
 
 from quaestor_actors.core.balancing.load import LoadReport
@@ -33,6 +34,8 @@ _SHARDS = 32
 
 _GROUPS = 32
 """Hand-outs within such a part of their lifetime are kept as one group, however many there are."""
+
+_NO_SHARES: Mapping[Location, float] = MappingProxyType({})
 
 _FULL_REPORT = LoadReport(request_capacity=1, current_requests=1)
 """Stands in for the report of a location that has always been too busy to send one."""
@@ -108,6 +111,11 @@ class LiveEntry:
     def is_offered(self) -> bool:
         """Whether the balancer sends clients to the location."""
         return self.candidate is not None and self.candidate.report.request_capacity > 0
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether clients may be sent to the location, if need be without a ranking."""
+        return self.is_offered or self.reports_no_load
 
     @property
     def standing(self) -> Offering:
@@ -528,17 +536,17 @@ def discover(
 def usable_entries(view: LiveView, *, scope: str, service_name: str) -> list[LiveEntry]:
     """Return the locations to which clients may be sent, in no particular order; busy ones if there are no others."""
     entries = list(view.services.get((scope, service_name), _NO_LOCATIONS).entries())
-    usable = [each for each in entries if each.is_offered or each.reports_no_load]
+    usable = [each for each in entries if each.is_usable]
     return usable or [each for each in entries if each.busy_candidate is not None]
 
 
 def is_last_usable(view: LiveView, registration: Registration) -> bool:
     """Return whether clients are sent to this location, and its service has no other one for them."""
     entry = view.entry(registration)
-    if entry is None or not (entry.is_offered or entry.reports_no_load):
+    if entry is None or not entry.is_usable:
         return False
     others = (each for each in view.services[_service_of(registration.location)].entries() if each is not entry)
-    return not any(each.is_offered or each.reports_no_load for each in others)
+    return not any(each.is_usable for each in others)
 
 
 def reachable_alike(entries: Sequence[LiveEntry]) -> Sequence[LiveEntry]:
@@ -555,7 +563,15 @@ def reachable_alike(entries: Sequence[LiveEntry]) -> Sequence[LiveEntry]:
 
 
 def discover_top(
-    view: LiveView, *, scope: str, service_name: str, max_count: int, ranking: Ranking, now: float
+    view: LiveView,
+    *,
+    scope: str,
+    service_name: str,
+    max_count: int,
+    ranking: Ranking,
+    now: float,
+    shares: Mapping[Location, float] = _NO_SHARES,
+    drawn: Location | None = None,
 ) -> tuple[tuple[Location, ...], LiveView]:
     """Return the best offered locations of exactly this scope and service, and the view with these hand-outs.
 
@@ -571,22 +587,27 @@ def discover_top(
         max_count: Maximum number of locations; 0 means all.
         ranking: Defines "best".
         now: Seconds of the monotonic clock.
+        shares: The locations that get a fixed share of the calls, whatever their load. They come last.
+        drawn: The one of them that gets this call.
     """
     service = view.services.get((scope, service_name))
     if service is None:
         return (), view
     memory = service.memory
     look = partial(_candidate_now, view, service, now=now)
+    count = max_count and max_count + len(shares)
     # For all locations, sorting is faster: the kept order would have to move every one of them afterwards.
     if max_count and isinstance(ranking, KeyedRanking):
         memory, order = memory.refreshed(ranking, service, look, now=now)
-        best: Sequence[Candidate] = order.best(max_count, now=now)
+        best: Sequence[Candidate] = order.best(count, now=now)
     else:
         candidates = [change.candidate for change in map(look, service) if change.candidate is not None]
-        best = ranking.rank(candidates, now=now)[: max_count or None]
+        best = ranking.rank(candidates, now=now)[: count or None]
     if not best and (busy := _busy_candidates(service)):
-        best = ranking.rank(busy, now=now)[: max_count or None]
+        best = ranking.rank(busy, now=now)[: count or None]
     found = tuple(each.location for each in best)
+    if shares:
+        found = tuple(sorted(found, key=lambda each: (each != drawn, -shares.get(each, math.inf)))[: max_count or None])
     return found, _with_hand_outs(view, (scope, service_name), service, found, now=now, memory=memory)
 
 

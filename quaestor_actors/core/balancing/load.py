@@ -29,6 +29,8 @@ class LoadReport:
     """Requests that the worker has begun since its start; None: it does not count them."""
     reports_orca: bool = False
     """The worker tells gRPC's own clients its load with each response."""
+    failed_requests: int | None = None
+    """Those of the started requests that have failed; None: it does not count them."""
 
     def __post_init__(self) -> None:
         """Check the numbers."""
@@ -45,7 +47,7 @@ class LoadReport:
             raise ValueError(f"server_memory_usage_percent must be in 0..100, got {memory}")
 
 
-def load_report_from_wire(
+def load_report_from_wire(  # noqa: PLR0913 - the fields of the message
     *,
     timestamp_ticks: int,
     known_load_rate: float,
@@ -55,6 +57,7 @@ def load_report_from_wire(
     server_memory_usage_percent: float,
     started_requests: int | None = None,
     reports_orca: bool = False,
+    failed_requests: int | None = None,
 ) -> LoadReport:
     """Return a worker's answer as a report, with every impossible number corrected.
 
@@ -73,4 +76,5 @@ def load_report_from_wire(
         server_memory_usage_percent=min(server_memory_usage_percent, 100.0) if memory_is_known else None,
         started_requests=started_requests,
         reports_orca=reports_orca,
+        failed_requests=failed_requests,
     )

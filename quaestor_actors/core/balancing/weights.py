@@ -43,7 +43,7 @@ class _Member:
     capacity: int
     busy_places: float
     done: int | None
-    """The requests that it has ended since its start; None: it does not count them."""
+    """The requests that it has ended well since its start; None: it does not count them."""
     at: float
     halved_at: float
     ended: float = 0.0
@@ -76,7 +76,10 @@ class Weights:
         """Take the load of a member. A capacity of 0 is ignored: nobody calls the member."""
         if report.request_capacity == 0:
             return
-        done = None if report.started_requests is None else report.started_requests - report.current_requests
+        done = None
+        if report.started_requests is not None:
+            # A member that fails quickly is not fast.
+            done = report.started_requests - report.current_requests - (report.failed_requests or 0)
         member = self._members.get(location)
         if member is None or member.capacity != report.request_capacity:
             self._members[location] = _Member(

@@ -13,9 +13,10 @@ import grpc
 import grpc.aio
 
 from quaestor_actors.rpc import orca_pb2
+from quaestor_actors.serving.server_errors import SERVER_ERRORS
 from quaestor_actors.worker.counting import behaviour_of, with_behaviour
 from quaestor_actors.worker.load import ServiceLoad
-from quaestor_actors.worker.orca import SERVER_ERRORS, OrcaTrailer, interval_of, orca_report
+from quaestor_actors.worker.orca import OrcaTrailer, interval_of, orca_report
 
 
 class _ReportedCall:

@@ -1,0 +1,19 @@
+"""The status codes that count as failures of a server, and not of its caller."""
+
+from __future__ import annotations
+
+import grpc
+
+SERVER_ERRORS = frozenset(
+    (
+        grpc.StatusCode.UNKNOWN,
+        grpc.StatusCode.DEADLINE_EXCEEDED,
+        grpc.StatusCode.RESOURCE_EXHAUSTED,
+        grpc.StatusCode.UNIMPLEMENTED,
+        grpc.StatusCode.INTERNAL,
+        grpc.StatusCode.UNAVAILABLE,
+        grpc.StatusCode.DATA_LOSS,
+    )
+)
+"""Those of OpenTelemetry (https://opentelemetry.io/docs/specs/semconv/rpc/grpc/), and RESOURCE_EXHAUSTED: a server
+without memory refuses each call at once, and would look idle."""
