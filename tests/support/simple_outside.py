@@ -12,6 +12,8 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
+from support.simple_traffic import SimpleTraffic
+
 from quaestor_actors.actors.outside import Outside
 from quaestor_actors.adapters import warden
 from quaestor_actors.adapters.balancing.balancer import Balancer, BalancerStatus, LocationStatus, Notice
@@ -33,10 +35,10 @@ from quaestor_actors.adapters.output.file_watch import FileWatch
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, LocationOffered, Offering, ServiceLocations
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.objections import Protocols, find_objection
+from quaestor_actors.core.balancing.objections import Protocols, count_calls, find_objection
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.offer_question import OfferQuestion
+from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion, Place
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.registry.owner_record import Owner
 from quaestor_actors.core.registry.registrar_state import Event
@@ -282,6 +284,9 @@ class RecordingBalancer:
         self.known: dict[Location, Registration] = {}
         self.clients: tuple[XdsClient, ...] = ()
         self._withholds: Callable[[Registration], bool] = lambda each: world.withholds(number, each)
+        self.traffic = world.make_traffic()
+        self.looks = 0
+        self._clock = world.clock
         self._spec = spec
         self._on_notice = on_notice
         world.balancers.append(self)
@@ -327,6 +332,16 @@ class RecordingBalancer:
         for registration in added:
             self.known[registration.location] = registration
             self._on_notice(LocationOffered(registration=registration))
+        self.follow_traffic()
+
+    def follow_traffic(self) -> None:
+        if self.traffic is not None:
+            self.traffic.follow(self.known, self._clock.now())
+
+    def count_calls(self, places: Sequence[Place]) -> tuple[CountedCalls, ...]:
+        self.looks += 1
+        self.follow_traffic()
+        return () if self.traffic is None else count_calls(self._view(lambda _: False), places, self.traffic.counts)
 
     def find_objections(self, questions: Iterable[OfferQuestion]) -> tuple[str, ...]:
         """Every location is offered, unless `World.withholds` says otherwise."""
@@ -389,6 +404,8 @@ class World:
     idleness: list[WorldIdleness] = field(default_factory=list)
     balancers: list[RecordingBalancer] = field(default_factory=list)
     withholds: Callable[[int, Registration], bool] = lambda _frontend, _registration: False
+    make_traffic: Callable[[], SimpleTraffic | None] = lambda: None
+    """For each new balancer; None: there are no calls."""
     links: list[DirectLink] = field(default_factory=list)
     mailboxes: list[FakeMailbox] = field(default_factory=list)
     waited_s: dict[int, float] = field(default_factory=dict)

@@ -63,7 +63,7 @@ from quaestor_actors.core.balancing.live_view import (
     is_last_usable,
 )
 from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.balancing.objections import Protocols, find_objection
+from quaestor_actors.core.balancing.objections import Protocols, count_calls, find_objection
 from quaestor_actors.core.balancing.orca import OrcaLoad
 from quaestor_actors.core.balancing.ranking import LeastLoaded, Ranking
 from quaestor_actors.core.balancing.traffic import (
@@ -78,7 +78,7 @@ from quaestor_actors.core.balancing.traffic import Effect as TrafficEffect
 from quaestor_actors.core.location import ClientTls, Location, Registration
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.metrics.tallies import discover_file
-from quaestor_actors.core.offer_question import OfferQuestion
+from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion, Place
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 from quaestor_actors.core.xds.clients import XdsClient, XdsRejected
 from quaestor_actors.core.xds.names import resource_name
@@ -232,6 +232,10 @@ class Balancer:
     def find_objections(self, questions: Sequence[OfferQuestion]) -> tuple[str, ...]:
         """Return for each question what clients would lose, after all earlier changes; empty: nothing."""
         return self._loop.call(self._engine.find_objections(questions)).result()
+
+    def count_calls(self, places: Sequence[Place]) -> tuple[CountedCalls, ...]:
+        """Return how the calls at each place have ended, without disturbing the balancer."""
+        return count_calls(self._engine.view, places, self._engine.traffic)
 
     def drain(self, grace_s: float) -> None:
         """Report NOT_SERVING, finish running requests within `grace_s` seconds, and stop listening."""
@@ -449,7 +453,6 @@ class _Engine:
             is_in_xds=None if self.xds is None else self.xds.is_published,
             has_dns_address=None if self._dns is None else self._dns.has_address,
             without_grpc=self._without_grpc,
-            traffic=self.traffic,
         )
         return tuple(find_objection(self.view, question, protocols) for question in questions)
 

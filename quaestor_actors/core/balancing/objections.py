@@ -8,27 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Protocol
 
-from quaestor_actors.core.balancing.ejection import Calls, MemberErrors
+from quaestor_actors.core.balancing.ejection import Calls
 from quaestor_actors.core.balancing.live_view import LiveEntry, LiveView, reachable_alike, usable_entries
-from quaestor_actors.core.location import Location, Registration
+from quaestor_actors.core.balancing.traffic import Traffic
+from quaestor_actors.core.location import Registration
 from quaestor_actors.core.offer_question import DEPARTED, CountedCalls, OfferQuestion, Place
 
 IsPublished = Callable[[Registration], bool]
-
-
-class CallCounts(Protocol):
-    """What a balancer knows about ended calls."""
-
-    def describe(self, location: Location, /) -> MemberErrors:
-        """Return the calls of a location."""
-
-    def counts_failures(self, location: Location, /) -> bool:
-        """Return whether its server reports them."""
-
-    def describe_departed(self, service: tuple[str, str], /) -> Calls:
-        """Return the recent calls of the members that have left a service, by its scope and name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,10 +28,9 @@ class Protocols:
     """Whether the IP address of a location is known. None: there is no DNS."""
     without_grpc: Container[Registration] = ()
     """The servers of other protocols that serve."""
-    traffic: CallCounts | None = None
 
 
-def count_calls(view: LiveView, places: Sequence[Place], traffic: CallCounts) -> tuple[CountedCalls, ...]:
+def count_calls(view: LiveView, places: Sequence[Place], traffic: Traffic) -> tuple[CountedCalls, ...]:
     """Return what a balancer has counted at each place."""
     known = {
         (name, each.registration.location.address): each.registration.location

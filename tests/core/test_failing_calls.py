@@ -1,0 +1,151 @@
+"""The comparison of two versions by the balancers' counts: several hosts, restarts, late reports and shared ports."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import replace
+from random import Random
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from support.profiles import examples
+
+from quaestor_actors.core.agent import failing_calls
+from quaestor_actors.core.agent.failing_calls import LONGEST_WAIT_S, LOOK_EVERY_S, Look, Version, Watch, Watched
+from quaestor_actors.core.agent.trial import Trial
+from quaestor_actors.core.balancing.ejection import Calls
+from quaestor_actors.core.member.state import Member, MemberState
+from quaestor_actors.core.offer_question import CountedCalls
+from quaestor_actors.core.process_id import ProcessId
+
+OLD = Watched(("Web", "old:1"), Version.OLD, "Web/2", 1)
+NEW = Watched(("Web", "new:1"), Version.NEW, "Web/1", 2)
+GOOD, BAD = Calls(50, 0), Calls(50, 50)
+
+
+class Balancers:
+    """Counts calls, and lets a watch look at them."""
+
+    def __init__(self, *sources: str, is_from_server: bool = False) -> None:
+        self.sources = sources or ("a1",)
+        self.totals = defaultdict[tuple[str, str], Calls](Calls)
+        self.watch, self.now = Watch(), 100.0
+        self.failure = ""
+        self._is_from_server = is_from_server
+        self.look()
+
+    def add(self, source: str, *, old: Calls, new: Calls) -> None:
+        for address, calls in (("old:1", old), ("new:1", new)):
+            self.totals[source, address] = self.totals[source, address].plus(calls)
+
+    def look(self, new: Watched = NEW, *, ejected_for: Calls | None = None) -> None:
+        self.now += LOOK_EVERY_S
+        counted = tuple(
+            CountedCalls(
+                service="Web",
+                address=address,
+                source=source,
+                total=self.totals[source, address],
+                ejected_for=ejected_for if address == "new:1" else None,
+                is_from_server=self._is_from_server,
+            )
+            for source in self.sources
+            for address in ("old:1", "new:1")
+        )
+        look = Look(watched=(OLD, new), counted=counted)
+        self.watch, failures = failing_calls.judge(self.watch, look, self.now, has_stopped_old=False)
+        self.failure = self.failure or failures.get(new, "")
+
+    def run(self, looks: int, *, old: Calls = GOOD, new: Calls = GOOD) -> None:
+        for _ in range(looks):
+            for source in self.sources:
+                self.add(source, old=old, new=new)
+            self.look()
+
+    @property
+    def has_doubt(self) -> bool:
+        return failing_calls.has_doubt(self.watch, self.now)
+
+
+@pytest.mark.parametrize(("is_from_server", "calls"), [(False, 300), (True, 150)], ids=["clients", "server"])
+def test__two_hosts__each_call_counts_once(calls: int, *, is_from_server: bool) -> None:
+    balancers = Balancers("a1", "a2", is_from_server=is_from_server)
+    balancers.run(3, new=BAD)
+    expected = f"its new process failed {calls} of {calls} calls of Web, and the old version 0 of {calls}"
+    assert balancers.failure == expected
+
+
+def test__balancer_that_was_silent__brings_no_earlier_calls() -> None:
+    balancers = Balancers("a1")
+    balancers.add("a2", old=Calls(900, 0), new=Calls(900, 900))
+    balancers.sources = ("a1", "a2")
+    balancers.run(1)
+    assert not balancers.has_doubt
+
+
+def test__balancer_that_restarts__takes_no_calls_away() -> None:
+    balancers = Balancers()
+    balancers.run(2, new=BAD)
+    balancers.totals.clear()
+    balancers.look()
+    balancers.run(1, new=BAD)
+    assert "150 of 150" in balancers.failure
+
+
+def test__doubt_without_enough_calls__holds_the_change_up_only_for_a_while() -> None:
+    balancers = Balancers()
+    balancers.run(1, old=Calls(4, 0), new=Calls(4, 4))
+    assert balancers.has_doubt
+    balancers.run(round(LONGEST_WAIT_S / LOOK_EVERY_S), old=Calls(), new=Calls())
+    assert (balancers.has_doubt, balancers.failure) == (False, "")
+
+
+def test__good_hours_of_a_canary__do_not_hide_its_failures() -> None:
+    balancers = Balancers()
+    balancers.run(1, old=Calls(10**6, 0), new=Calls(10**6, 0))
+    balancers.run(10, new=Calls(50, 15))
+    assert balancers.failure
+
+
+def test__shared_port__the_errors_and_the_ejection_of_the_old_process_do_not_count() -> None:
+    balancers = Balancers()
+    for version in (Version.BOTH, Version.BOTH, Version.NEW):
+        balancers.add("a1", old=GOOD, new=BAD)
+        balancers.look(NEW._replace(version=version), ejected_for=BAD)
+    for _ in range(20):
+        balancers.add("a1", old=GOOD, new=Calls())
+        balancers.look(ejected_for=BAD)
+        assert not balancers.has_doubt
+    balancers.run(3, new=BAD)
+    assert balancers.failure
+
+
+def test__two_processes_on_one_port__are_of_neither_version() -> None:
+    change = Trial(goal={"Web/1": "new", "Web/2": "new"}, former={"Web/1": "old", "Web/2": "old"})
+    process = ProcessId(pid=7, start_ticks=1)
+    first = Member(member_id="Web/1", state=MemberState.SERVING, fingerprint="old", port=1, process=process)
+    second, successor = replace(first, member_id="Web/2", port=2), replace(first, member_id="Web/1+", fingerprint="new")
+    found = failing_calls.list_processes(change, [first, second, successor])
+    assert found == [(second, Version.OLD), (successor, Version.BOTH)]
+
+
+@settings(max_examples=examples(60), derandomize=True)
+@given(
+    phases=st.lists(st.tuples(st.sampled_from([0.0, 0.02, 0.1, 0.5, 1.0]), st.integers(1, 20)), max_size=5),
+    calls=st.sampled_from([1, 5, 100]),
+    late=st.sampled_from(["", "old", "new"]),
+    seed=st.integers(0, 1000),
+)
+def test__versions_that_fail_alike__never_fail_the_change(
+    phases: list[tuple[float, int]], calls: int, late: str, seed: int
+) -> None:
+    """Outages begin and end at any time, and the reports about one version come a look later."""
+    balancers, chance, held = Balancers(), Random(seed), Calls()
+    for rate, looks in phases:
+        for _ in range(looks):
+            now = {each: Calls(calls, sum(chance.random() < rate for _ in range(calls))) for each in ("old", "new")}
+            if late:
+                held, now[late] = now[late], held
+            balancers.run(1, **now)
+    assert not balancers.failure
