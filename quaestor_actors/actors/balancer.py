@@ -6,6 +6,7 @@ import gc
 import os
 import resource
 import sys
+from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +23,7 @@ from quaestor_actors.actors.messages.view import LoadView, LocationView
 from quaestor_actors.adapters.balancing.balancer import Balancer, BalancerServing, LocationStatus, Notice
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.core.balancing.live_view import LocationOffered, LocationWithheld
+from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRestored
 from quaestor_actors.core.location import Registration, join_address
 
 if TYPE_CHECKING:
@@ -68,7 +70,8 @@ class BalancerActor(ProcessActor):
                 self._list_xds_clients(message)
             case OffersRequest():
                 objections = self._balancer.find_objections(message.questions)
-                self.send(sender, OffersReply(request_id=message.request_id, objections=objections))
+                counted = self._balancer.count_calls(message.watched)
+                self.send(sender, OffersReply(request_id=message.request_id, objections=objections, counted=counted))
             case Stop():
                 self._balancer.drain(DRAIN_GRACE_S)
                 self._balancer.stop()
@@ -130,7 +133,8 @@ class BalancerActor(ProcessActor):
 
     def _loads(self, request: ListLoads) -> tuple[LoadView, ...]:
         locations = self._balancer.status().locations
-        return tuple(_load_view(each) for each in locations if each.registration.location.address in request.addresses)
+        wanted = (each for each in locations if each.registration.location.address in request.addresses)
+        return tuple(_load_view(each, self.epoch_of) for each in wanted)
 
     def _list_xds_clients(self, request: ListXdsClients) -> None:
         """Add the clients of this balancer, and ask the next one; the last one answers."""
@@ -164,6 +168,10 @@ class BalancerActor(ProcessActor):
                     news.append(_view(registration, "offered", "handed out to clients"))
                 case LocationWithheld(registration=registration, reason=reason):
                     news.append(_view(registration, "withheld", reason))
+                case LocationEjected(registration=registration, reason=reason):
+                    news.append(_view(registration, "ejected", reason))
+                case LocationRestored(registration=registration):
+                    news.append(_view(registration, "restored", "it has its full share of the calls again"))
                 case BalancerServing():
                     self.log.info("the first view is complete: serving on %s", self._address)
                 case _:
@@ -176,8 +184,9 @@ class BalancerActor(ProcessActor):
             self.send(self.parent, BalancerChanged(address=self._address, locations=tuple(news)))
 
 
-def _load_view(status: LocationStatus) -> LoadView:
+def _load_view(status: LocationStatus, epoch_of: Callable[[float], float]) -> LoadView:
     location, report = status.registration.location, status.report
+    total, ejection = status.errors.total, status.errors.ejection
     return LoadView(
         service=location.service_name,
         address=location.address,
@@ -189,6 +198,12 @@ def _load_view(status: LocationStatus) -> LoadView:
         capacity=None if report is None else report.request_capacity,
         started_requests=None if report is None else report.started_requests,
         weight=status.weight,
+        counts_failures=status.counts_failures,
+        calls=(("", total.ended, total.failed),) if total.ended else (),
+        error_rate=status.errors.error_rate,
+        recent_calls=status.errors.recent.ended,
+        ejected_at=None if ejection is None else epoch_of(ejection.since),
+        ejection="" if ejection is None else ejection.reason,
     )
 
 

@@ -13,7 +13,7 @@ UNUSED = LoadView(service="W", address="a1:1", standing="offered", load=0.5)
 
 
 def with_calls(ended: int, failed: int) -> LoadView:
-    return replace(UNUSED, calls=(("", ended, failed),), error_rate=failed / ended)
+    return replace(UNUSED, calls=(("", ended, failed),), error_rate=failed / ended, recent_calls=ended)
 
 
 def merged(**answers: LoadView) -> LoadView:

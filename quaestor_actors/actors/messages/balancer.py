@@ -26,7 +26,7 @@ class StartBalancer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BalancerChanged:
-    """To the root: where the balancer listens, which locations it has begun or ceased to offer, and rejections."""
+    """To the root: where the balancer listens, news about its locations, and rejections."""
 
     address: str
     locations: tuple[LocationView, ...] = ()

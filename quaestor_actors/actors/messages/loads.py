@@ -53,19 +53,21 @@ def _merge_location(views: Sequence[LoadView]) -> LoadView:
     counted = [each for each in views if each.counts_failures][:1] or views
     ejecting = sorted((each for each in views if each.ejected_at is not None), key=lambda each: each.ejected_at or 0.0)
     first = ejecting[0] if ejecting else views[0]
+    # An ejected member gets few calls. Beside them, the earlier successes that other balancers have seen would mislead.
+    rated = ejecting or counted
     return replace(
         views[0],
         counts_failures=counted[0].counts_failures,
         calls=tuple(calls for each in counted for calls in each.calls),
-        # Beside an ejection, the earlier successes that other balancers have seen would mislead.
-        error_rate=_average_error_rate(ejecting or counted),
+        error_rate=_average_error_rate(rated),
+        recent_calls=sum(each.recent_calls for each in rated),
         ejected_at=first.ejected_at,
         ejection=first.ejection,
     )
 
 
 def _average_error_rate(views: Iterable[LoadView]) -> float | None:
-    """Return the mean of some error rates. Each one counts as much as its balancer has seen calls."""
-    rates = [(each.error_rate, ended) for each in views if each.error_rate is not None for _, ended, _ in each.calls]
+    """Return the mean of some error rates. Each one counts as much as its balancer has seen calls lately."""
+    rates = [(each.error_rate, max(1, each.recent_calls)) for each in views if each.error_rate is not None]
     total = sum(ended for _, ended in rates)
     return sum(rate * ended for rate, ended in rates) / total if total else None

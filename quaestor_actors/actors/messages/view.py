@@ -193,6 +193,8 @@ class LoadView(Crossing):
     """For each balancer that has counted calls: its host or nothing, the ended calls, and the failed ones."""
     error_rate: float | None = None
     """The failed part of its recent calls, from 0 to 1; None: none is known."""
+    recent_calls: int = 0
+    """How many calls are behind that rate."""
     ejected_at: float | None = None
     """Since when it gets fewer calls because of its errors; None: it does not."""
     ejection: str = ""
