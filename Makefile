@@ -112,7 +112,7 @@ lint: $(LINT_READY) $(NODE_READY)
 bench: $(RUN_READY)  ## Compare with other supervisors (about 45 minutes, best as root)
 	$(BIN)/python benchmarks/supervisors.py
 
-balance: $(RUN_READY)  ## Measure the balancer: its speed, and how well it spreads load (about 100 minutes)
+balance: $(CLIENTS_READY)  ## Measure the balancer: its speed, and how well it spreads load beside Envoy and HAProxy (about 20 minutes)
 	$(BIN)/python benchmarks/discover.py
 	$(BIN)/python benchmarks/balance.py
 

@@ -1,4 +1,4 @@
-"""Measures response times of real workers behind the balancer, beside other policies on the same requests.
+"""Measures how well calls are spread over real servers: by us, by Envoy and by HAProxy, on the same requests.
 
 Exit code: 0 if every target is kept; 1 if one is not; 2 if something could not be measured; 130 after Ctrl+C.
 """
@@ -6,141 +6,120 @@ Exit code: 0 if every target is kept; 1 if one is not; 2 if something could not 
 from __future__ import annotations
 
 import argparse
-import itertools
+import statistics
 import sys
 from collections.abc import Sequence
-from contextlib import ExitStack
-from dataclasses import dataclass
 from pathlib import Path
 
-from balancing.arrivals import Scenario, drawn
-from balancing.children import Child
-from balancing.comparison import CENTRAL, IDEAL, SIMULATED_ROUND_ROBIN, Comparison
+from balancing import contenders, proxies
+from balancing.arrivals import BURST, Scenario
+from balancing.cases import Case, Trial, cases
+from balancing.comparison import IDEAL, Comparison, Cpu, figures_of
 from balancing.goals import is_broken
-from balancing.policies import REAL, Bench, bench
-from balancing.simulation import central_queue, in_turn, join_shortest
+from balancing.race import heats, race
+from balancing.simulation import join_shortest
 from balancing.whole_run import BROKEN_GOAL, conditions, run, say
 from measure.names import names_among
+from peers.peer import UnavailableError
 
-EXAMPLE = "example: .venv/bin/python benchmarks/balance.py --workers 8 --utilization 0.85 --policies ours,original"
+EXAMPLE = "example: .venv/bin/python benchmarks/balance.py --cases slow,cold --contenders ours,envoy --clients 4"
 
-NOTES = """* simulated on the same requests: all is known at once, and nothing takes time but the work.
-"ideal" is the shortest queue. A ratio is the mean over the seeds with its 95 % confidence interval.
-Work is exponential with a mean of {mean}: longer than the 50 ms of the targets, so that two CPUs can run the
-whole set-up. Utilisation and queueing are the same, all times are longer alike. What does not grow alike is what the
-balancer and gRPC take; "round robin" by "round robin *" shows how much of a figure is gRPC and this machine.
-"""
+NOTES = """{workers} servers at utilisation {utilization:g}; where one has trouble, that is the utilisation of the others alone.
+{requests:,} requests for each of {seeds} seeds, {coming}, the first tenth not counted. Mean work: {mean_ms:g} ms.
+Mean and p99 are of successful calls. Figures are means over the seeds, +- their 95 % confidence interval.
+CPU is for one call; "front" is the balancer with all its processes, or the proxy.
+* the shortest queue, simulated: it knows all lines and failures at once, and nothing takes time but the work.
+"""  # noqa: E501 - shorter when it is filled in
+
+REQUESTS, SEEDS = 1_200, 3
+QUICK_REQUESTS, QUICK_SEEDS = 700, 2
 
 _MS_PER_S = 1_000
-_REQUESTS_PER_S = 140.0
-"""What two processors can do for hours with reserve: client, balancer, workers and their reports."""
+_VERSIONS = {contenders.ENVOY: proxies.envoy_version, contenders.HAPROXY: proxies.haproxy_version}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Thoroughness:
-    """How much is measured."""
-
-    requests: int
-    seeds: int
-
-
-THOROUGH = Thoroughness(requests=2_000, seeds=4)
-QUICK = Thoroughness(requests=800, seeds=2)
+def _count(text: str) -> int:
+    if not text.isdecimal() or int(text) < 1:
+        raise argparse.ArgumentTypeError(f"not a positive whole number: {text}")
+    return int(text)
 
 
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0], epilog=EXAMPLE)
-    parser.add_argument("--quick", action="store_true", help="8 workers at 0.85, fewer requests: for a first look")
-    parser.add_argument("--workers", type=names_among(("8", "32")), metavar="8,32")
-    parser.add_argument("--utilization", type=names_among(("0.85", "0.95")), metavar="0.85,0.95")
-    parser.add_argument("--arrivals", type=names_among(("single", "bursts")), metavar="single,bursts")
-    parser.add_argument("--speeds", type=names_among(("equal", "unequal")), metavar="equal,unequal")
-    parser.add_argument("--policies", type=names_among(REAL), default=REAL, metavar="A,B", help=f"of {', '.join(REAL)}")
-    parser.add_argument("--requests", type=int, help="of each seed")
-    parser.add_argument("--seeds", type=int, help="how often each policy has its turn")
-    parser.add_argument("--mean-ms", type=float, help="mean work; default: what makes about 140 requests a second")
-    return parser.parse_args()
+    add = parser.add_argument
+    usual = Scenario(workers=8, utilization=0.85)
+    names = tuple(cases(usual))
+    add("--quick", action="store_true", help="fewer requests and seeds: for a first look")
+    add("--cases", type=names_among(names), default=names, metavar="A,B", help=f"of {', '.join(names)}")
+    add(
+        "--contenders",
+        type=names_among(contenders.ALL),
+        default=tuple(contenders.USUAL),
+        metavar="A,B",
+        help=f"of {', '.join(contenders.ALL)}; default: {','.join(contenders.USUAL)}",
+    )
+    add("--clients", type=names_among(("1", "4")), default=("1", "4"), metavar="1,4", help="client processes")
+    add("--requests", type=_count, help=f"of each seed; default: {REQUESTS}")
+    add("--seeds", type=_count, help=f"default: {SEEDS}")
+    add("--mean-ms", type=_count, default=100, help="mean work; longer work takes less CPU a second; default: 100")
+    add("--workers", type=int, choices=(8, 32), default=usual.workers, help="32 need --mean-ms 400 on two CPUs")
+    add("--utilization", type=float, choices=(0.85, 0.95), default=usual.utilization)
+    add("--bursts", action="store_true", help=f"requests come {BURST} at a time")
+    add("--together", type=_count, default=3, help="contenders that run at the same time; default: 3, for two CPUs")
+    arguments = parser.parse_args()
+    arguments.requests = arguments.requests or (QUICK_REQUESTS if arguments.quick else REQUESTS)
+    arguments.seeds = arguments.seeds or (QUICK_SEEDS if arguments.quick else SEEDS)
+    return arguments
 
 
-def _scenarios(arguments: argparse.Namespace) -> list[Scenario]:
-    quick = arguments.quick
-    workers = arguments.workers or (("8",) if quick else ("8", "32"))
-    utilizations = arguments.utilization or (("0.85",) if quick else ("0.85", "0.95"))
-    arrivals = arguments.arrivals or ("single", "bursts")
-    speeds = arguments.speeds or (("equal",) if quick else ("equal", "unequal"))
-    return [
-        Scenario(
-            workers=int(count), utilization=float(busy), is_bursty=coming == "bursts", is_unequal=speed == "unequal"
-        )
-        for speed, count, busy, coming in itertools.product(speeds, workers, utilizations, arrivals)
-    ]
-
-
-def _thoroughness(arguments: argparse.Namespace) -> Thoroughness:
-    usual = QUICK if arguments.quick else THOROUGH
-    return Thoroughness(requests=arguments.requests or usual.requests, seeds=arguments.seeds or usual.seeds)
-
-
-def _mean_s(arguments: argparse.Namespace, scenario: Scenario) -> float:
-    """Return the mean work for a scenario; the same for both utilisations and both kinds of arrivals."""
-    if arguments.mean_ms is not None:
-        return float(arguments.mean_ms) / _MS_PER_S
-    # A multiple of 50 ms, as the targets speak of 50 ms.
-    return round(scenario.rate(0.05) / scenario.utilization * 0.9 / _REQUESTS_PER_S) * 0.05
-
-
-def _simulate(comparison: Comparison, *, mean_s: float, thoroughness: Thoroughness) -> None:
-    speeds = comparison.scenario.speeds
-    for seed in range(thoroughness.seeds):
-        requests = drawn(comparison.scenario, mean_s=mean_s, count=thoroughness.requests, seed=seed)
-        comparison.add(SIMULATED_ROUND_ROBIN, in_turn(requests, speeds))
-        comparison.add(IDEAL, join_shortest(requests, speeds))
-        comparison.add(CENTRAL, central_queue(requests, speeds))
-
-
-def _measure_one(
-    comparison: Comparison, benches: dict[str, Bench], *, mean_s: float, thoroughness: Thoroughness
-) -> None:
-    for seed in range(thoroughness.seeds):
-        requests = drawn(comparison.scenario, mean_s=mean_s, count=thoroughness.requests, seed=seed)
-        # The turns rotate, so that a disturbance that comes and goes with a period meets all of them.
-        policies = list(benches)
-        for policy in policies[seed % len(policies) :] + policies[: seed % len(policies)]:
-            comparison.add(policy, benches[policy].responses(requests, seed=seed))
-
-
-def _compare(scenarios: Sequence[Scenario], arguments: argparse.Namespace, *, directory: Path) -> list[Comparison]:
-    """Measure scenarios with the same workers."""
-    thoroughness, found = _thoroughness(arguments), []
-    with ExitStack() as running:
-        client, asker = (running.enter_context(Child(name)) for name in ("sending_client", "discovering_client"))
-        benches = {
-            policy: running.enter_context(
-                bench(policy, speeds=scenarios[0].speeds, client=client, asker=asker, directory=directory)
-            )
-            for policy in arguments.policies
-        }
-        for scenario in scenarios:
-            mean_s = _mean_s(arguments, scenario)
-            say(f"{scenario.title}; work {mean_s * _MS_PER_S:g} ms, {scenario.rate(mean_s):.0f} requests/s")
-            comparison = Comparison(scenario=scenario, rounds={policy: [] for policy in benches})
-            _measure_one(comparison, benches, mean_s=mean_s, thoroughness=thoroughness)
-            _simulate(comparison, mean_s=mean_s, thoroughness=thoroughness)
-            print("\n".join(comparison.lines()), end="\n\n", flush=True)
-            found.append(comparison)
+def _available(names: Sequence[str]) -> list[str]:
+    """Return the contenders that can run here, and say which proxies there are."""
+    found = []
+    for contender in dict.fromkeys(contenders.ALL[name] for name in names):
+        try:
+            if contender in _VERSIONS:
+                print(f"{contender} {_VERSIONS[contender]()}")
+        except UnavailableError as error:
+            print(f"{contender} is skipped: {error}")
+        else:
+            found.append(contender)
     return found
 
 
+def _compare(case: Case, names: Sequence[str], arguments: argparse.Namespace, *, directory: Path) -> list[Comparison]:
+    """Measure one case, and print its tables."""
+    comparisons = {count: Comparison(case=case, clients=count) for count in map(int, arguments.clients)}
+    busy = []
+    for seed in range(arguments.seeds):
+        say(f"{case.title}, seed {seed + 1} of {arguments.seeds}")
+        trial = Trial(case=case, mean_s=arguments.mean_ms / _MS_PER_S, count=arguments.requests, seed=seed)
+        for entries in heats(names, list(comparisons), size=arguments.together):
+            result = race(trial, entries, directory=directory)
+            busy.append(result.busy)
+            for entry, figures in result.figures.items():
+                comparisons[entry.clients].add(entry.contender, figures)
+        ideal = figures_of(join_shortest(trial.requests(), trial.servers())[trial.uncounted :], Cpu(0, 0, 0))
+        for comparison in comparisons.values():
+            comparison.add(IDEAL, ideal)
+    for comparison in comparisons.values():
+        print("\n".join(comparison.lines()))
+    print(f"The machine was {statistics.fmean(busy):.0%} busy.\n", flush=True)
+    return list(comparisons.values())
+
+
 def _measure(arguments: argparse.Namespace, directory: Path) -> int:
-    scenarios, thoroughness = _scenarios(arguments), _thoroughness(arguments)
-    means = sorted({_mean_s(arguments, scenario) for scenario in scenarios})
     print(conditions())
-    print(f"{thoroughness.requests:,} requests for each of {thoroughness.seeds} seeds, the first tenth not counted.")
-    print(NOTES.format(mean=" or ".join(f"{mean * _MS_PER_S:g} ms" for mean in means)), flush=True)
-    comparisons: list[Comparison] = []
-    for _, alike in itertools.groupby(scenarios, key=lambda scenario: scenario.speeds):
-        comparisons += _compare(list(alike), arguments, directory=directory)
-    goals = [goal for comparison in comparisons for goal in comparison.goals()]
+    available = _available(arguments.contenders)
+    coming = f"in bursts of {BURST}" if arguments.bursts else "coming singly"
+    print(NOTES.format(coming=coming, **vars(arguments)), flush=True)
+    known = cases(Scenario(workers=arguments.workers, utilization=arguments.utilization, is_bursty=arguments.bursts))
+    goals = []
+    for case in (known[name] for name in arguments.cases):
+        if names := [name for name in available if case.has_sdk or name not in contenders.NEED_SDK]:
+            comparisons = _compare(case, names, arguments, directory=directory)
+            goals += [goal for comparison in comparisons for goal in comparison.goals()]
+        else:
+            print(f"{case.title}: skipped, as none of the contenders can run\n")
     print("targets")
     for goal in goals:
         print(goal.line)

@@ -28,6 +28,7 @@ from measure.follower import new_listener
 from measure.names import names_among
 from measure.session import QUICK, THOROUGH, Session
 from peers.catalogue import DEFAULT, all_peers
+from peers.packages import cache_directory
 from peers.peer import Peer, UnavailableError
 from targets import Outcome, judge
 
@@ -64,18 +65,13 @@ def _arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def _cache() -> Path:
-    base = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
-    return Path(base) / "quaestor-bench"
-
-
 def _prepared(names: tuple[str, ...], figures: Figures, *, install: bool) -> dict[str, Peer]:
     """Return the peers that can be measured here."""
     known = all_peers()
     ready: dict[str, Peer] = {}
     for name in names:
         try:
-            known[name].prepare(_cache(), install=install)
+            known[name].prepare(cache_directory(), install=install)
         except UnavailableError as error:
             figures.remark(f"{name} is skipped: {error}")
         else:

@@ -17,17 +17,19 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-from balancing import policies
-from balancing.arrivals import Scenario, drawn
+from balancing import contenders
+from balancing.arrivals import Scenario
+from balancing.cases import Case, Trial
 from balancing.children import Child
 from balancing.deployed_balancer import XDS_TARGET, bootstrap, deployed_balancer, free_port, target
 from balancing.goals import Goal, is_broken
-from balancing.policies import bench
+from balancing.race import Entry, race
+from balancing.simulation import Server
 from balancing.whole_run import BROKEN_GOAL, conditions, run
 from measure import processes
 from measure.deployment import Deployment
@@ -156,7 +158,7 @@ def _calls(thoroughness: Thoroughness, directory: Path) -> list[Goal]:
     found: dict[tuple[str, int], list[dict[str, float]]] = {}
     with ExitStack() as running:
         workers = running.enter_context(Child("working_locations"))
-        ports: list[int] = workers.ask(speeds=[1.0] * WORKERS, deadline_s=_START_DEADLINE_S)
+        ports: list[int] = workers.ask(servers=[asdict(Server())] * WORKERS, deadline_s=_START_DEADLINE_S)
         offered = running.enter_context(_offered(ports, directory=directory))
         ways: dict[str, dict[str, Any]] = {
             LOOK_ASIDE: {"ask": target(offered.port)},
@@ -221,24 +223,19 @@ def _lengths(thoroughness: Thoroughness, directory: Path) -> list[Goal]:
     print(
         f"\n{'mean response, ms':26}{head}\n{'':26}" + f"{'xds:///':>11}{'asks':>11}{'ratio':>11}" * len(UTILIZATIONS)
     )
-    with ExitStack() as running:
-        client, asker = (running.enter_context(Child(name)) for name in ("sending_client", "discovering_client"))
-        benches = [
-            running.enter_context(
-                bench(policy, speeds=[1.0] * WORKERS, client=client, asker=asker, directory=directory)
+    for length_ms in LENGTHS_MS:
+        cells = []
+        for utilization in UTILIZATIONS:
+            scenario, mean_s = Scenario(workers=WORKERS, utilization=utilization), length_ms / _MS_PER_S
+            count = round(scenario.rate(mean_s) * thoroughness.length_s)
+            trial = Trial(case=Case(scenario=scenario, has_sdk=True), mean_s=mean_s, count=count, seed=0)
+            # One after the other: short calls come so often that both together would fill the machine.
+            by_xds, by_asking = (
+                race(trial, [entry], directory=directory).figures[entry].mean_ms
+                for entry in (Entry(contender=each, clients=1) for each in (contenders.XDS, contenders.ASKING))
             )
-            for policy in (policies.XDS, policies.OURS)
-        ]
-        for length_ms in LENGTHS_MS:
-            cells = []
-            for utilization in UTILIZATIONS:
-                scenario, mean_s = Scenario(workers=WORKERS, utilization=utilization), length_ms / _MS_PER_S
-                requests = drawn(
-                    scenario, mean_s=mean_s, count=round(scenario.rate(mean_s) * thoroughness.length_s), seed=0
-                )
-                by_xds, by_asking = (statistics.fmean(each.responses(requests, seed=0)) * _MS_PER_S for each in benches)
-                cells.append(f"{by_xds:>11.1f}{by_asking:>11.1f}{by_xds / by_asking:>11.2f}")
-            print(f"{f'  work of {length_ms} ms':26}{''.join(cells)}", flush=True)
+            cells.append(f"{by_xds:>11.1f}{by_asking:>11.1f}{by_xds / by_asking:>11.2f}")
+        print(f"{f'  work of {length_ms} ms':26}{''.join(cells)}", flush=True)
     return []
 
 

@@ -17,6 +17,7 @@ from typing import Any
 
 from envoy.service.discovery.v3.discovery_pb2 import DiscoveryRequest, DiscoveryResponse
 
+from balancing import frames
 from balancing.children import answer, questions
 from balancing.deployed_balancer import HOST_NAME, SERVICE_NAME
 
@@ -31,46 +32,24 @@ _TYPES = (
 _TOGETHER = 50
 """So many clients connect at the same moment."""
 
-_DATA, _HEADERS, _RESET, _SETTINGS, _PING, _GOAWAY, _WINDOW = 0, 1, 3, 4, 6, 7, 8
-_ACK, _END_HEADERS = 0x1, 0x4
 _FRAME_HEAD, _MESSAGE_HEAD = 9, 5
-_STREAM = 1
 _WINDOW_SIZE = (2**31 - 1 - 65_535).to_bytes(4)
 
 
-def _frame(kind: int, payload: bytes, *, flags: int = 0, stream: int = 0) -> bytes:
-    """Return an HTTP/2 frame. Source: RFC 9113, section 4.1."""
-    return len(payload).to_bytes(3) + bytes([kind, flags]) + stream.to_bytes(4) + payload
-
-
-def _field(name: bytes, value: bytes) -> bytes:
-    """Return a header field without compression. Source: RFC 7541, section 6.2.2."""
-    return bytes([0, len(name)]) + name + bytes([len(value)]) + value
-
-
 def _message(request: Any) -> bytes:
-    content = request.SerializeToString()
-    return _frame(_DATA, b"\0" + len(content).to_bytes(4) + content, stream=_STREAM)
+    return frames.message(request.SerializeToString())
 
 
 def _opening(node: str) -> bytes:
-    fields = {
-        b":method": b"POST",
-        b":scheme": b"http",
-        b":path": _PATH,
-        b":authority": b"localhost",
-        b"te": b"trailers",
-    }
-    block = b"".join(_field(*field) for field in [*fields.items(), (b"content-type", b"application/grpc")])
     requests = [DiscoveryRequest(type_url=url, resource_names=[SERVICE_NAME]) for url in _TYPES]
     requests[0].node.id = node
     requests[0].node.user_agent_name = "benchmark"
     return (
-        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+        frames.PREFACE
         # The windows of the stream and of the connection are as large as they can be, so nobody has to enlarge them.
-        + _frame(_SETTINGS, b"\0\4" + (2**31 - 1).to_bytes(4))
-        + _frame(_WINDOW, _WINDOW_SIZE)
-        + _frame(_HEADERS, block, flags=_END_HEADERS, stream=_STREAM)
+        + frames.frame(frames.SETTINGS, b"\0\4" + (2**31 - 1).to_bytes(4))
+        + frames.frame(frames.WINDOW, _WINDOW_SIZE)
+        + frames.headers(_PATH)
         + b"".join(map(_message, requests))
     )
 
@@ -104,11 +83,11 @@ class _Client(asyncio.Protocol):
         while len(received) >= _FRAME_HEAD and len(received) >= (end := _FRAME_HEAD + int.from_bytes(received[:3])):
             kind, flags, payload = received[3], received[4], bytes(received[_FRAME_HEAD:end])
             del received[:end]
-            if kind == _DATA:
+            if kind == frames.DATA:
                 self._content += payload
-            elif kind in {_SETTINGS, _PING} and not flags & _ACK:
-                self._transport.write(_frame(kind, payload if kind == _PING else b"", flags=_ACK))
-            elif kind in {_RESET, _GOAWAY}:
+            elif kind in {frames.SETTINGS, frames.PING} and not flags & frames.ACK:
+                self._transport.write(frames.frame(kind, payload if kind == frames.PING else b"", flags=frames.ACK))
+            elif kind in {frames.RESET, frames.GOAWAY}:
                 raise ConnectionError(f"the control plane has ended a stream: {payload!r}")
         while len(self._content) >= _MESSAGE_HEAD and len(self._content) >= (
             end := _MESSAGE_HEAD + int.from_bytes(self._content[1:_MESSAGE_HEAD])

@@ -1,8 +1,9 @@
-"""When requests come and how much work each brings: drawn once, so that every policy gets the same."""
+"""When requests come and how much work each brings: drawn once, so that every contender gets the same."""
 
 from __future__ import annotations
 
 import random
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import cycle, islice
 
@@ -27,13 +28,6 @@ class Scenario:
     """Requests come by eights instead of one by one; either way at moments of a Poisson process."""
     is_unequal: bool = False
     """The workers' speeds are as 1:2:3:4."""
-
-    @property
-    def title(self) -> str:
-        """Return it for people."""
-        speeds = "speeds 1:2:3:4" if self.is_unequal else "equal speeds"
-        coming = f"bursts of {BURST}" if self.is_bursty else "single arrivals"
-        return f"{self.workers} workers, utilisation {self.utilization:g}, {coming}, {speeds}"
 
     @property
     def speeds(self) -> list[float]:
@@ -73,3 +67,12 @@ def drawn(scenario: Scenario, *, mean_s: float, count: int, seed: int) -> list[R
         now += generator.expovariate(per_second)
         requests += [Request(at_s=now, work_s=generator.expovariate(1 / mean_s)) for _ in range(size)]
     return requests[:count]
+
+
+def dealt(requests: Sequence[Request], *, hands: int, seed: int) -> list[list[int]]:
+    """Deal requests at random to so many clients; return for each client the numbers of its requests, in order."""
+    generator = random.Random(f"dealt {seed}")  # noqa: S311 - simulates, keeps no secret
+    numbers: list[list[int]] = [[] for _ in range(hands)]
+    for number in range(len(requests)):
+        generator.choice(numbers).append(number)
+    return numbers

@@ -20,7 +20,7 @@ import grpc
 
 from balancing.children import answer
 from balancing.deployed_balancer import SERVICE_NAME, target
-from balancing.working_locations import WORK, WORK_METHOD, WORK_SERVICE
+from balancing.work import WORK, WORK_PATH
 from quaestor_actors.client import Balancers, balanced_channel
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
@@ -33,7 +33,7 @@ Call = Callable[[], object]
 
 
 def _method(channel: Any) -> Callable[..., Any]:
-    method: Callable[..., Any] = channel.unary_unary(f"/{WORK_SERVICE}/{WORK_METHOD}")
+    method: Callable[..., Any] = channel.unary_unary(WORK_PATH)
     return method
 
 

@@ -40,6 +40,11 @@ class Child(AbstractContextManager["Child"]):
             start_new_session=True,
         )
 
+    @property
+    def pid(self) -> int:
+        """Return the id of its process."""
+        return self._process.pid
+
     def ask(self, *, deadline_s: float, **question: object) -> Any:
         """Ask, and return the answer.
 
@@ -69,6 +74,11 @@ class Child(AbstractContextManager["Child"]):
             raise ChildError(f"{self._module} has ended; its error is above")
         return json.loads(line)
 
+    def dismiss(self) -> None:
+        """Have it begin to end, so that many can end at the same time."""
+        assert self._process.stdin is not None  # noqa: S101 - made with a pipe
+        self._process.stdin.close()
+
     def __enter__(self) -> Self:
         return self
 
@@ -76,11 +86,10 @@ class Child(AbstractContextManager["Child"]):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """End it; after a failure without waiting for an orderly end."""
-        assert self._process.stdin is not None  # noqa: S101 - made with a pipe
         assert self._process.stdout is not None  # noqa: S101 - made with a pipe
         if kind is not None:
             self._process.kill()
-        self._process.stdin.close()
+        self.dismiss()
         try:
             self._process.wait(_END_DEADLINE_S)
         except subprocess.TimeoutExpired:

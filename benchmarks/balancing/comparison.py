@@ -1,95 +1,149 @@
-"""What came out for one scenario: response times of each policy on the same requests, seed by seed."""
+"""What came out for one case and one number of clients: the figures of each contender, seed by seed, and targets."""
 
 from __future__ import annotations
 
+import math
 import statistics
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
-from balancing.arrivals import Scenario
+from balancing.cases import Case
+from balancing.contenders import ASKING, ORIGINAL, OURS, PROXIES, ROUND_ROBIN, XDS, XDS_WITHOUT_ORCA
 from balancing.goals import Goal
-from balancing.policies import FRONTENDS, ORIGINAL, OURS, ROUND_ROBIN, XDS, XDS_WITHOUT_ORCA
 from balancing.statistic import Estimate, estimate, quantile
 
-IDEAL = "ideal shortest queue *"
-CENTRAL = "ideal central queue *"
-SIMULATED_ROUND_ROBIN = "round robin *"
+IDEAL = "ideal *"
 
-_WARM_UP_SHARE = 0.1
-"""Of the requests: these find the workers emptier than they are later, and do not count."""
 _MS_PER_S = 1_000
 
-_Statistic = Callable[[Sequence[float]], float]
+
+class Cpu(NamedTuple):
+    """Microseconds of processor time for a call."""
+
+    clients: float
+    servers: float
+    front: float
+    """All processes of the balancer, or the proxy."""
 
 
-def _p99(responses: Sequence[float]) -> float:
-    return quantile(responses, 0.99)
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Figures:
+    """Of one contender and one seed."""
+
+    mean_ms: float
+    p99_ms: float
+    failed: int
+    cpu: Cpu
+
+
+def figures_of(responses: Sequence[float | None], cpu: Cpu) -> Figures:
+    """Sum up response times in seconds. None is a failed call: it is counted, and has no part in the times."""
+    times = [each * _MS_PER_S for each in responses if each is not None]
+    return Figures(
+        mean_ms=statistics.fmean(times) if times else math.nan,
+        p99_ms=quantile(times, 0.99) if times else math.nan,
+        failed=len(responses) - len(times),
+        cpu=cpu,
+    )
+
+
+MEAN, P99, FAILED, CPU = "mean", "p99", "failed calls", "CPU"
+_READ: dict[str, Callable[[Figures], float]] = {
+    MEAN: lambda figures: figures.mean_ms,
+    P99: lambda figures: figures.p99_ms,
+    FAILED: lambda figures: figures.failed,
+    CPU: lambda figures: sum(figures.cpu),
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Comparison:
     """Filled while it is measured."""
 
-    scenario: Scenario
-    rounds: dict[str, list[list[float]]] = field(default_factory=dict)
-    """By policy: for each seed the response times that count, in seconds."""
+    case: Case
+    clients: int
+    seeds: dict[str, list[Figures]] = field(default_factory=dict)
+    """By contender."""
 
-    def add(self, policy: str, responses: Sequence[float]) -> None:
-        """Take the response times of one seed, in the order in which the requests came."""
-        counted = list(responses[int(len(responses) * _WARM_UP_SHARE) :])
-        self.rounds.setdefault(policy, []).append(counted)
+    @property
+    def title(self) -> str:
+        """Return it for people."""
+        return f"{self.case.title}, {self.clients} client{'' if self.clients == 1 else 's'}"
 
-    def ratio(self, policy: str, other: str, statistic: _Statistic = statistics.fmean) -> Estimate | None:
-        """Return one policy's figure by the other's, over the seeds; None if one of them was not measured."""
-        mine, others = self.rounds.get(policy), self.rounds.get(other)
-        if not mine or not others:
+    def add(self, contender: str, figures: Figures) -> None:
+        """Take the figures of the next seed."""
+        self.seeds.setdefault(contender, []).append(figures)
+
+    def against(self, contender: str, other: str, figure: str) -> Estimate | None:
+        """Return one's figure by the other's, over the seeds; None if one of them was not measured.
+
+        For failed calls it is the difference, because there may be none.
+        """
+        if contender not in self.seeds or other not in self.seeds:
             return None
-        return estimate([statistic(left) / statistic(right) for left, right in zip(mine, others, strict=True)])
+        pairs = zip(self._samples(contender, figure), self._samples(other, figure), strict=True)
+        return estimate([mine - its if figure == FAILED else mine / its for mine, its in pairs])
 
     def lines(self) -> list[str]:
         """Return the table."""
-        head = f"{'':24}{'mean ms':>9}{'p99 ms':>9}{'mean / ideal':>18}{'p99 / ideal':>18}"
-        return [self.scenario.title, head, *(self._line(policy) for policy in self.rounds)]
+        head = f"{'':16}{'mean ms':>14}{'p99 ms':>14}{'failed':>14}{'mean / ideal':>16}{'CPU us':>14}"
+        return [self.title, f"{head} = clients + servers + front", *map(self._line, self.seeds)]
 
     def goals(self) -> list[Goal]:
-        """Return what is promised of this scenario."""
-        title = self.scenario.title
-        by_ideal, by_original = self.ratio(OURS, IDEAL), self.ratio(OURS, ORIGINAL)
-        near = Goal(title=f"mean by the ideal's: {title}", limit=1.1, measured=by_ideal.mean if by_ideal else None)
-        if self.scenario.is_bursty:
-            limit, measured, what = 0.8, by_original.mean if by_original else None, "mean by original's"
+        """Return what is promised of this case."""
+        if self.case.trouble:
+            promised = [self._beats_proxies(figure) for figure in (FAILED, P99)]
+        elif self.case.has_sdk:
+            promised = [self._goal("mean by the ideal's", self.against(OURS, IDEAL, MEAN), limit=1.1)]
         else:
-            # Where both are as good as can be, chance decides which is ahead.
-            limit, measured, what = 1.0, by_original.least if by_original else None, "mean by original's, least of 95 %"
-        several = self.ratio(FRONTENDS, IDEAL)
+            promised = [self._beats_proxies(figure) for figure in (MEAN, P99, CPU)]
+        return promised + self._goals_of_others()
+
+    def _beats_proxies(self, figure: str) -> Goal:
+        """Return the promise that ours is as good as the proxy that is better in this very figure."""
+        how, limit, unit = ("minus", 0.0, "calls") if figure == FAILED else ("by", 1.0, "x")
+        found = [(name, each) for name in PROXIES if (each := self.against(OURS, name, figure))]
+        if not found:
+            return self._goal(f"{figure} {how} the better proxy's", None, limit=limit, unit=unit)
+        # Where no call of a proxy succeeded, it has no times.
+        (better, measured), *rest = sorted(found, key=lambda pair: (math.isnan(pair[1].mean), -pair[1].mean))
+        others = ", ".join(f"{name}: {each.mean:.3f}" for name, each in rest) or "the only proxy"
+        return self._goal(f"{figure} {how} {better}'s ({others})", measured, limit=limit, unit=unit)
+
+    def _goals_of_others(self) -> list[Goal]:
+        """Return the promises for contenders that run only on demand, if they did."""
+        scenario = self.case.scenario
+        if not self.case.has_sdk:
+            return []
+        limits = {
+            (ASKING, ORIGINAL): 0.8 if scenario.is_bursty else 1.0,
+            **{(each, ROUND_ROBIN): 0.5 if scenario.is_unequal else 1.0 for each in (XDS, XDS_WITHOUT_ORCA)},
+        }
         return [
-            near,
-            Goal(
-                title=f"mean by the ideal's, four frontends: {title}",
-                limit=1.1,
-                measured=several.mean if several else None,
-            ),
-            Goal(title=f"{what}: {title}", limit=limit, measured=measured),
-            self._goal_of_xds(XDS),
-            self._goal_of_xds(XDS_WITHOUT_ORCA),
+            self._goal(f"{one}, mean by {other}'s", measured, limit=limit)
+            for (one, other), limit in limits.items()
+            if (measured := self.against(one, other, MEAN))
         ]
 
-    def _goal_of_xds(self, policy: str) -> Goal:
-        """Return the promise for clients that balance by themselves: never worse than to take turns."""
-        by_turns, title = self.ratio(policy, ROUND_ROBIN), f"{policy}, mean by round robin's"
-        if self.scenario.is_unequal:
-            measured, limit = by_turns and by_turns.mean, 0.5
-        else:
-            title, measured, limit = f"{title}, least of 95 %", by_turns and by_turns.least, 1.0
-        return Goal(title=f"{title}: {self.scenario.title}", limit=limit, measured=measured)
+    def _goal(self, what: str, measured: Estimate | None, *, limit: float, unit: str = "x") -> Goal:
+        mean, margin = (measured.mean, measured.margin) if measured else (None, None)
+        return Goal(title=f"{self.title}: {what}", measured=mean, margin=margin, limit=limit, unit=unit)
 
-    def _line(self, policy: str) -> str:
-        rounds = self.rounds[policy]
-        mean = statistics.fmean(map(statistics.fmean, rounds)) * _MS_PER_S
-        p99 = statistics.fmean(map(_p99, rounds)) * _MS_PER_S
-        ratios = "".join(f"{_text(self.ratio(policy, IDEAL, statistic)):>18}" for statistic in (statistics.fmean, _p99))
-        return f"{policy:24}{mean:>9.1f}{p99:>9.1f}{ratios}"
+    def _samples(self, contender: str, figure: str) -> list[float]:
+        return list(map(_READ[figure], self.seeds[contender]))
+
+    def _line(self, contender: str) -> str:
+        def cell(figure: str, digits: int) -> str:
+            return f" {_text(estimate(self._samples(contender, figure)), digits):>13}"
+
+        line = f"{contender:16}{cell(MEAN, 1)}{cell(P99, 0)}{cell(FAILED, 1)}"
+        if contender == IDEAL:
+            return line
+        parts = map(statistics.fmean, zip(*(each.cpu for each in self.seeds[contender]), strict=True))
+        by_ideal = _text(self.against(contender, IDEAL, MEAN), 3)
+        return f"{line} {by_ideal:>15}{cell(CPU, 0)}" + "{:>10.0f}{:>10.0f}{:>8.0f}".format(*parts)
 
 
-def _text(ratio: Estimate | None) -> str:
-    return "-" if ratio is None else f"{ratio.mean:.3f} +-{ratio.margin:.3f}"
+def _text(found: Estimate | None, digits: int) -> str:
+    return "-" if found is None else f"{found.mean:.{digits}f} +-{found.margin:.{digits}f}"

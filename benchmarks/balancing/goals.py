@@ -18,6 +18,8 @@ class Goal:
     limit: float
     is_minimum: bool = False
     unit: str = "x"
+    margin: float | None = None
+    """Half of the figure's confidence interval. It is shown, and has no say in the outcome."""
 
     @property
     def outcome(self) -> Outcome:
@@ -32,7 +34,8 @@ class Goal:
         """Return it for people."""
         sign = ">=" if self.is_minimum else "<="
         found = "not measured" if self.measured is None else f"{self.measured:.3f} {self.unit}"
-        return f"{self.outcome}  {found:>14}  {sign} {self.limit:g} {self.unit}  {self.title}"
+        interval = "" if self.margin is None else f" +-{self.margin:<6.3f}"
+        return f"{self.outcome}  {found:>14}{interval}  {sign} {self.limit:g} {self.unit}  {self.title}"
 
 
 def is_broken(goals: Sequence[Goal]) -> bool:

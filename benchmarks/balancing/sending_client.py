@@ -1,105 +1,65 @@
-"""A client process that sends given requests at given times, and chooses a worker for each.
+"""A client process that sends given requests at given times, through one channel.
 
-Question: `{"targets": [of all workers], "requests": [[at_s, work_s], ...], "balancer": ADDRESS, "connections": N}`, or
-instead of a balancer `"policy": "random"` with a `"seed"`, `"round robin"`, or `"shortest queue"` by the client's own
-counts. With the only target `xds:///Worker`, gRPC itself chooses.
+First question: `{"target": TARGET, "options": {...}}` for a channel of gRPC's own, or `{"balancer": ADDRESS,
+"keywords": {...}}` for a balanced channel. Answer: null, when the channel is there.
 
-Answer: the response time of each in seconds, from the moment at which it was to come to its answer; so it includes
-whatever the client is late, and the balancer's time.
+Second question: `{"begin": SECONDS of the monotonic clock, "requests": [[at_s, work_s], ...]}`. Answer: the response
+time of each in seconds, or null if the call failed. It counts from the moment at which the request was to come, so it
+includes whatever the client is late.
 """
 
 from __future__ import annotations
 
 import asyncio
-import itertools
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from typing import Any
 
-import grpc
 import grpc.aio
 
 from balancing.children import answer, questions
-from balancing.deployed_balancer import SERVICE_NAME, target
-from balancing.simulation import at_random, round_robin, shortest
-from balancing.working_locations import WORK, WORK_METHOD, WORK_SERVICE
-from quaestor_actors.client.aio import Balancers
+from balancing.deployed_balancer import SERVICE_NAME
+from balancing.work import WORK, WORK_PATH, Clock
 
-_LEAD_S = 0.1
-"""Before the first request."""
-
-Choose = Callable[[], Awaitable[str]]
-"""Returns the target that gets the next request."""
+_TIMEOUT_S = 30.0
+"""Of each call."""
 
 
-async def _choice(question: Any, running: AsyncExitStack, unanswered: dict[str, int]) -> Choose:
+async def _channel(question: Any, opened: AsyncExitStack) -> grpc.aio.Channel:
     if "balancer" in question:
-        address, count = question["balancer"], question["connections"]
-        connected = [await running.enter_async_context(Balancers([address])) for _ in range(count)]
-        for one in connected:
-            await one.discover(SERVICE_NAME)
-        turns = itertools.cycle(connected)
+        from quaestor_actors.client.aio import Balancers, balanced_channel  # noqa: PLC0415 - other clients are without
 
-        async def by_balancer() -> str:
-            return target(port=(await next(turns).pick(SERVICE_NAME)).port)
-
-        return by_balancer
-    targets: list[str] = question["targets"]
-    match question["policy"]:
-        case "round robin":
-            choose = round_robin(targets)
-        case "shortest queue":
-            choose = shortest(unanswered)
-        case _:
-            choose = at_random(targets, seed=question["seed"])
-
-    async def by_itself() -> str:
-        return choose()
-
-    return by_itself
+        balancers = await opened.enter_async_context(Balancers([question["balancer"]]))
+        return await opened.enter_async_context(balanced_channel(SERVICE_NAME, balancers, **question["keywords"]))
+    channel = grpc.aio.insecure_channel(question["target"], list(question["options"].items()))
+    await opened.enter_async_context(channel)
+    await channel.channel_ready()
+    return channel
 
 
-async def _send(
-    requests: Sequence[tuple[float, float]], methods: dict[str, Any], choose: Choose, unanswered: dict[str, int]
-) -> list[float]:
-    loop = asyncio.get_running_loop()
-    begin = loop.time() + _LEAD_S
-    responses = [0.0] * len(requests)
+async def _send(method: Any, requests: Sequence[tuple[float, float]], clock: Clock) -> list[float | None]:
+    async def send(at_s: float, work_s: float) -> float | None:
+        try:
+            await method(WORK.pack(work_s), timeout=_TIMEOUT_S)
+        except grpc.RpcError:
+            return None
+        return clock.now() - at_s
 
-    async def send(number: int, due: float, work_s: float) -> None:
-        chosen = await choose()
-        unanswered[chosen] += 1
-        await methods[chosen](WORK.pack(work_s))
-        unanswered[chosen] -= 1
-        responses[number] = loop.time() - due
-
-    async with asyncio.TaskGroup() as sending:
-        for number, (at_s, work_s) in enumerate(requests):
-            due = begin + at_s
-            if (pause := due - loop.time()) > 0:
-                await asyncio.sleep(pause)
-            sending.create_task(send(number, due, work_s))
-    return responses
-
-
-async def _answered(question: Any, channels: dict[str, grpc.aio.Channel]) -> list[float]:
-    async with AsyncExitStack() as running:
-        methods = {}
-        for each in question["targets"]:
-            if each not in channels:
-                # It stays open, and remembers what it has learned of the workers.
-                channels[each] = grpc.aio.insecure_channel(each)
-                await channels[each].channel_ready()
-            methods[each] = channels[each].unary_unary(f"/{WORK_SERVICE}/{WORK_METHOD}")
-        unanswered = dict.fromkeys(question["targets"], 0)
-        choose = await _choice(question, running, unanswered)
-        return await _send(question["requests"], methods, choose, unanswered)
+    calls = []
+    for at_s, work_s in requests:
+        if (pause := at_s - clock.now()) > 0:
+            await asyncio.sleep(pause)
+        calls.append(asyncio.create_task(send(at_s, work_s)))
+    return [await call for call in calls]
 
 
 async def _serve() -> None:
-    channels: dict[str, grpc.aio.Channel] = {}
-    async for question in questions():
-        answer(await _answered(question, channels))
+    asked = questions()
+    async with AsyncExitStack() as opened:
+        method: Any = (await _channel(await anext(asked), opened)).unary_unary(WORK_PATH)
+        answer(None)
+        async for question in asked:
+            answer(await _send(method, question["requests"], Clock(question["begin"])))
 
 
 if __name__ == "__main__":

@@ -26,11 +26,6 @@ class Estimate:
     margin: float
     """Half of the 95 % confidence interval; NaN if there is only one sample."""
 
-    @property
-    def least(self) -> float:
-        """Lower end of the interval; the mean itself if there is no interval."""
-        return self.mean if math.isnan(self.margin) else self.mean - self.margin
-
 
 def estimate(samples: Sequence[float]) -> Estimate:
     """Return the mean of at least one sample, with Student's confidence interval."""

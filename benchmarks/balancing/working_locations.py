@@ -1,68 +1,49 @@
-"""A process with several workers, each with its own port, load and line of requests; they report by our worker SDK.
+"""A process with several servers, each with its own port, load and line of requests; they report by our worker SDK.
 
-Question: `{"speeds": [1.0, ...], "has_orca": true}`. Answer: the ports of that many workers, once they listen. Without
+Question: `{"servers": [the fields of a Server, ...], "has_orca": true}`. Answer: their ports, once they listen. Without
 ORCA, only the balancer hears of their loads.
-
-A worker takes no processor time: it knows from each request when that is done, and waits until then. A timer that
-is late makes one answer late, and not those behind it in the line.
+Question: `{"begin": SECONDS}`, the beginning of the run on the monotonic clock. Answer: null.
 """
 
 from __future__ import annotations
 
 import asyncio
-import struct
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
-
-import grpc
-import grpc.aio
+from contextlib import nullcontext
 
 from balancing.arrivals import CAPACITY
 from balancing.children import answer, questions
 from balancing.deployed_balancer import HOST_NAME, SERVICE_NAME
-from balancing.simulation import Line
+from balancing.simulation import Server
+from balancing.work import Clock, handler
 from quaestor_actors.worker import ServiceLoad
 from quaestor_actors.worker.aio import CountRequests, WorkerServer
 
-WORK_SERVICE = "quaestor.benchmark.Work"
-WORK_METHOD = "Do"
-WORK = struct.Struct("!d")
-"""The request: seconds of work for a worker of speed 1. The response is empty."""
 
-
-def _handler(speed: float, count: Callable[[], AbstractContextManager[object]]) -> grpc.GenericRpcHandler:
-    line = Line(speed=speed)
-    loop = asyncio.get_running_loop()
-
-    async def work(request: bytes, _context: grpc.aio.ServicerContext[bytes, bytes]) -> bytes:
-        now = loop.time()
-        with count():
-            await asyncio.sleep(line.take(*WORK.unpack(request), now=now) - now)
-        return b""
-
-    # No serializers: the messages are bytes as they are.
-    method: grpc.RpcMethodHandler[bytes, bytes] = grpc.unary_unary_rpc_method_handler(work)
-    return grpc.method_handlers_generic_handler(WORK_SERVICE, {WORK_METHOD: method})
-
-
-async def _started(speed: float, *, has_orca: bool) -> WorkerServer:
+async def _started(server: Server, clock: Clock, *, has_orca: bool) -> WorkerServer:
     load = ServiceLoad(request_capacity=CAPACITY)
     interceptors = [CountRequests(load)] if has_orca else []
-    server = WorkerServer(
+    worker = WorkerServer(
         port=0, host_name=HOST_NAME, loads={SERVICE_NAME: load}, interceptors=interceptors, grace_s=0.0
     )
-    server.grpc_server.add_generic_rpc_handlers((_handler(speed, nullcontext if has_orca else load.request),))
-    await server.start()
-    return server
+    service = handler(server, clock, count=nullcontext if has_orca else load.request)
+    worker.grpc_server.add_generic_rpc_handlers((service,))
+    await worker.start()
+    return worker
 
 
 async def _serve() -> None:
-    servers: list[WorkerServer] = []
+    clock = Clock()
+    workers: list[WorkerServer] = []
     async for question in questions():
-        started = [await _started(speed, has_orca=question.get("has_orca", True)) for speed in question["speeds"]]
-        servers += started
-        answer([server.port for server in started])
-    await asyncio.gather(*(server.stop() for server in servers))
+        if "begin" in question:
+            clock.begin = question["begin"]
+            answer(None)
+        else:
+            has_orca = question.get("has_orca", True)
+            started = [await _started(Server(**each), clock, has_orca=has_orca) for each in question["servers"]]
+            workers += started
+            answer([worker.port for worker in started])
+    await asyncio.gather(*(worker.stop() for worker in workers))
 
 
 if __name__ == "__main__":

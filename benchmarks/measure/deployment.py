@@ -100,6 +100,7 @@ class Deployment(AbstractContextManager["Deployment"]):
         try:
             if self._top is not None:
                 self._end(politely=kind is None)
+                self._top.poll()
         finally:
             shutil.rmtree(self._directory, ignore_errors=True)
 

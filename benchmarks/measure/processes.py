@@ -5,6 +5,7 @@ from __future__ import annotations
 import ctypes
 import os
 import signal
+import time
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -14,6 +15,8 @@ _GONE = (FileNotFoundError, ProcessLookupError)
 _STATE, _PARENT, _UTIME, _CSTIME = 0, 1, 11, 14
 """Places in /proc/PID/stat after the command's name, see proc(5)."""
 _ROUNDS_OF_KILLS = 20
+_IDLE, _IOWAIT, _STEAL = 3, 4, 7
+"""Places among the numbers in the first line of /proc/stat."""
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 
 
@@ -75,6 +78,26 @@ def scheduled_ns(pids: Iterable[int]) -> int:
                 with suppress(*_GONE):
                     total += int((thread / "schedstat").read_bytes().split()[0])
     return total
+
+
+def clocked_ns(pids: Iterable[int]) -> int:
+    """Return the sum of the processor clocks of some processes; unlike `scheduled_ns`, with threads that have ended.
+
+    Raises:
+        OSError: one of them is gone.
+    """
+    libc, clock, total = ctypes.CDLL(None), ctypes.c_int(), 0
+    for pid in pids:
+        if error := libc.clock_getcpuclockid(pid, ctypes.byref(clock)):
+            raise OSError(error, f"process {pid} has no clock")
+        total += time.clock_gettime_ns(clock.value)
+    return total
+
+
+def machine_ticks() -> tuple[int, int]:
+    """Return for how many ticks the processors have been busy, and how many have passed for them in all."""
+    ticks = list(map(int, Path("/proc/stat").read_bytes().split()[1 : _STEAL + 2]))
+    return sum(ticks) - ticks[_IDLE] - ticks[_IOWAIT], sum(ticks)
 
 
 def charged_s(pids: Iterable[int]) -> float:

@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 from peers.peer import UnavailableError
@@ -50,11 +51,45 @@ def python_program(program: str, *, package: str, cache: Path, install: bool) ->
     return path
 
 
-def _succeeds(command: list[str]) -> bool:
+def unpacked(*packages: str, cache: Path) -> Path:
+    """Return a folder in the cache directory with the files of Debian packages, which are not installed.
+
+    Raises:
+        UnavailableError: it is not there, and cannot be made.
+    """
+    folder = cache / packages[0]
+    if folder.exists():
+        return folder
+    if not shutil.which("apt-get"):
+        raise UnavailableError(f"install {packages[0]}")
+    cache.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=cache) as name:
+        place = Path(name)
+        if not _succeeds(["apt-get", "download", "-qq", *packages], directory=place) or not all(
+            _succeeds(["dpkg", "--extract", str(each), "files"], directory=place) for each in place.glob("*.deb")
+        ):
+            raise UnavailableError(f"install {packages[0]}; apt-get could not fetch it")
+        (place / "files").rename(folder)
+    return folder
+
+
+def cache_directory() -> Path:
+    """Return where peers are kept from one run to the next."""
+    base = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
+    return Path(base) / "quaestor-bench"
+
+
+def _succeeds(command: list[str], *, directory: Path | None = None) -> bool:
     environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
     try:
         done = subprocess.run(
-            command, env=environment, check=False, capture_output=True, text=True, timeout=_INSTALL_DEADLINE_S
+            command,
+            cwd=directory,
+            env=environment,
+            check=False,
+            capture_output=True,
+            text=True,
+            timeout=_INSTALL_DEADLINE_S,
         )
     except subprocess.TimeoutExpired:
         return False

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from balancing.arrivals import Request
+from balancing import proxies
+from balancing.arrivals import Scenario
+from balancing.cases import Trial, cases
 from balancing.children import Child, ChildError
-from balancing.policies import RANDOM, ROUND_ROBIN, SHORTEST, bench
+from balancing.contenders import ASKING, ENVOY, HAPROXY, OURS, ROUND_ROBIN
+from balancing.race import Entry, heats, race
+from peers.peer import UnavailableError
 
 DEADLINE_S = 30.0
 
@@ -36,15 +41,35 @@ def test__empty_server__measured_by_the_client__has_a_rate() -> None:
     assert 0 < found["p50_ms"] <= found["p99_ms"]
 
 
-@pytest.mark.parametrize("policy", [ROUND_ROBIN, RANDOM, SHORTEST])
-def test__workers__without_a_balancer__answer_every_request_not_before_its_work_is_done(
-    policy: str, tmp_path: Path
+def test__heats__ours_and_the_proxies__run_together_for_each_number_of_clients() -> None:
+    found = heats([OURS, ASKING, ENVOY, HAPROXY], [1, 4], size=3)
+    assert [[(entry.contender, entry.clients) for entry in heat] for heat in found] == [
+        [(OURS, 1), (ENVOY, 1), (HAPROXY, 1)],
+        [(OURS, 4), (ENVOY, 4), (HAPROXY, 4)],
+        [(ASKING, 1), (ASKING, 4)],
+    ]
+
+
+def test__race__one_of_two_stock_servers_fails__taking_turns_fails_some_calls(tmp_path: Path) -> None:
+    trial = Trial(case=cases(Scenario(workers=2, utilization=0.5))["failing"], mean_s=0.01, count=50, seed=0)
+    entry = Entry(contender=ROUND_ROBIN, clients=2)
+    figures = race(trial, [entry], directory=tmp_path).figures[entry]
+    assert 0 < figures.failed < trial.count - trial.uncounted
+    assert figures.p99_ms >= figures.mean_ms > 0
+    assert min(figures.cpu.clients, figures.cpu.servers) > figures.cpu.front == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("proxy", "version"), [(ENVOY, proxies.envoy_version), (HAPROXY, proxies.haproxy_version)])
+def test__race__a_proxy_with_health_checks_and_slow_start__fails_no_call(
+    proxy: str, version: Callable[[], str], tmp_path: Path
 ) -> None:
-    requests = [Request(at_s=0.0, work_s=0.02)] * 8
-    with (
-        Child("sending_client") as client,
-        bench(policy, speeds=[1.0, 1.0], client=client, asker=client, directory=tmp_path) as workers,
-    ):
-        responses = workers.responses(requests, seed=1)
-    assert len(responses) == len(requests)
-    assert min(responses) >= 0.02
+    try:
+        version()
+    except UnavailableError as error:
+        pytest.skip(f"no {proxy}: {error}")
+    trial = Trial(case=cases(Scenario(workers=2, utilization=0.5))["cold"], mean_s=0.01, count=50, seed=0)
+    entry = Entry(contender=proxy, clients=1)
+    figures = race(trial, [entry], directory=tmp_path).figures[entry]
+    assert figures.failed == 0
+    assert figures.cpu.front > 0
