@@ -197,7 +197,7 @@ def _load_view(status: LocationStatus, epoch_of: Callable[[float], float]) -> Lo
         requests=None if report is None else report.current_requests,
         capacity=None if report is None else report.request_capacity,
         started_requests=None if report is None else report.started_requests,
-        weight=status.weight,
+        weight=None if status.weight is None else status.weight * status.share,
         counts_failures=status.counts_failures,
         calls=(("", total.ended, total.failed),) if total.ended else (),
         error_rate=status.errors.error_rate,

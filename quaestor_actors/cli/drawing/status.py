@@ -249,7 +249,7 @@ def member_state_column(state: Callable[[Row], tuple[MemberView, str]], now: flo
 
 def member_since_column(since: Callable[[Row], tuple[MemberView, float]], now: float, *, tier: Tier) -> Column[Row]:
     """Return the column of how long a member has had the state of `member_state_column`."""
-    for_people = since_column(lambda row: since(row)[0].ejected_at or since(row)[1], now, tier=tier)
+    for_people: Column[Row] = since_column(lambda row: since(row)[0].ejected_at or since(row)[1], now, tier=tier)
     return replace(for_people, exact=lambda row: moment(since(row)[1]))
 
 

@@ -140,7 +140,7 @@ function facts(known, member) {
   const lines = [
     ["Why", (shown?.state === "ejected" && usage?.ejection) || member.reason],
     ["What to do", cluster.problemOf.get(name)?.remedy && withCommands(cluster.problemOf.get(name)?.remedy ?? "")],
-    ["Next", member.next],
+    ["Next", shown?.state !== "ejected" && member.next],
     ["Errors", typeof usage?.error_rate === "number" && `${percent(usage.error_rate)} of its recent calls`],
     ["Last failure", member.failed_at ? clockTime(member.failed_at) + failure : "none"],
     ["Process", process.filter(Boolean).join(" · ")],

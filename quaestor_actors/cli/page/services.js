@@ -134,7 +134,8 @@ function place({ name, location }, weights) {
   const standing = location?.ejected_at ? "ejected" : location?.standing;
   const state = standing ?? words(cluster.members.get(name)?.state ?? "unknown").replace("serving", "pending");
   const tone = standing === "offered" ? "ok" : standing === "ejected" ? "bad" : location ? "warn" : toneOf(name);
-  const share = location?.weight && weights ? `${decimal((100 * location.weight) / weights, 1)}%` : NOTHING;
+  const share =
+    typeof location?.weight === "number" && weights ? `${decimal((100 * location.weight) / weights, 1)}%` : NOTHING;
   const detail = detailOf(location, tone);
   return h(
     "tr",
