@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from typing import Any, TypeVar
 
 Servicer = TypeVar("Servicer")
@@ -43,7 +43,7 @@ def threads_of(behaviour: Callable[..., Any]) -> ThreadPoolExecutor | None:
     return threads
 
 
-class RequestThreads(ThreadPoolExecutor):
+class RequestThreads(Executor):
     """The threads of a server's requests. Calls of methods with own threads go on to those.
 
     gRPC knows these methods by the attribute of `OnThreads`. An interceptor that wraps a method's function loses it, as
@@ -51,12 +51,13 @@ class RequestThreads(ThreadPoolExecutor):
     server notes for each call where it belongs. gRPC runs its interceptors and submits it on one thread, call by call.
     """
 
-    own: ThreadPoolExecutor | None = None
-    """The own threads of the call that comes next; None: it has none."""
+    def __init__(self, usual: Executor) -> None:
+        """Run all other calls on these threads."""
+        self._usual = usual
+        self.own: ThreadPoolExecutor | None = None
+        """The own threads of the call that comes next; None: it has none."""
 
     def submit(self, function: Callable[..., T], /, *arguments: Any, **named: Any) -> Future[T]:
         """Run a call on its threads."""
         own, self.own = self.own, None
-        return (
-            super().submit(function, *arguments, **named) if own is None else own.submit(function, *arguments, **named)
-        )
+        return (self._usual if own is None else own).submit(function, *arguments, **named)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import math
 import os
 import select
 import signal
@@ -11,6 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any, NoReturn
 
 import grpc
@@ -23,7 +25,8 @@ from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, pro
 from quaestor_actors.serving.ports import addresses_of, try_to_bind
 from quaestor_actors.worker import shared_port
 from quaestor_actors.worker.cancellation import CancellableRequests, ProcessAdministration
-from quaestor_actors.worker.counting import Count, CountedMethods, behaviour_of, counted, with_behaviour
+from quaestor_actors.worker.counting import Count, CountedMethods, CountRequests, behaviour_of, counted, with_behaviour
+from quaestor_actors.worker.forks import keep_signals_from_children
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaWatching, orca_service
 from quaestor_actors.worker.own_threads import RequestThreads, run_on, threads_of
@@ -48,7 +51,12 @@ GOODBYE_S = 0.02
 WHOLE_SERVER = ""
 """The service name that stands for the whole server in health checks."""
 
-ENDING = "the server is ending"
+ENDING = grpc.StatusCode.UNAVAILABLE, "the server is ending"
+FULL = grpc.StatusCode.RESOURCE_EXHAUSTED, "the server has as many requests as its maximum_concurrent_rpcs allows"
+
+Options = Sequence[tuple[str, Any]]
+
+_REUSE_PORT = "grpc.so_reuseport"
 
 
 class WorkerServer:
@@ -80,6 +88,12 @@ class WorkerServer:
         reflected: tuple[str, ...] = (),
         interceptors: Sequence[grpc.ServerInterceptor] = (),
         cancellable: CancellableRequests | None = None,
+        thread_pool: ThreadPoolExecutor | None = None,
+        handlers: Sequence[grpc.GenericRpcHandler] | None = None,
+        options: Options | None = None,
+        maximum_concurrent_rpcs: int | None = None,
+        compression: grpc.Compression | None = None,
+        xds: bool = False,
     ) -> None:
         """Make the server. Add your services to `grpc_server`, then call `start`.
 
@@ -96,6 +110,13 @@ class WorkerServer:
             interceptors: gRPC's, the first outermost; `CountRequests` is one.
             cancellable: The running requests that `ProcessAdministration` can cancel; None: the server does not offer
                 it.
+            thread_pool: Runs the requests, in place of `threads`. The server does not shut it down.
+            handlers: As for `grpc.server`.
+            options: As for `grpc.server`, such as `("grpc.max_receive_message_length", 32_000_000)`.
+            maximum_concurrent_rpcs: While this many requests run or wait for a thread, further ones get
+                RESOURCE_EXHAUSTED; None: no limit. Health, load, administration and reflection are no requests.
+            compression: As for `grpc.server`.
+            xds: As for `grpc.server`.
         """
         self.port = port
         self._host_name = host_name
@@ -112,12 +133,21 @@ class WorkerServer:
         # the status changes.
         self.health = health.HealthServicer(experimental_non_blocking=False)
         self._control = ThreadPoolExecutor(max_workers=CONTROL_THREADS, thread_name_prefix="control")
-        request_threads = RequestThreads(max_workers=threads, thread_name_prefix="request")
-        self._drain_interceptor = DrainInterceptor(self._control, request_threads)
-        self.grpc_server = grpc.server(
+        request_threads = RequestThreads(thread_pool or ThreadPoolExecutor(threads, thread_name_prefix="request"))
+        self._admission = Admission(
+            self._control,
             request_threads,
-            interceptors=[self._drain_interceptor, *interceptors, _NoteThreads(request_threads)],
-            options=(("grpc.so_reuseport", int(shared_port.MAY_SHARE)),),
+            limit=maximum_concurrent_rpcs,
+            counters=[each for each in interceptors if isinstance(each, CountRequests)],
+        )
+        self._options = with_port_sharing(options)
+        self.grpc_server = grpc.server(
+            request_threads,  # type: ignore[arg-type] # gRPC only submits to it
+            handlers=None if handlers is None else list(handlers),
+            interceptors=[self._admission, *interceptors, _NoteThreads(request_threads)],
+            options=self._options,
+            compression=compression,
+            xds=xds,
         )
 
     def start(self) -> None:
@@ -128,10 +158,11 @@ class WorkerServer:
             OperationError: The host name is unknown or not of this machine, or the port needs more rights.
         """
         self._add_control()
-        self.port = listen(self.grpc_server, host_name=self._host_name, port=self.port)
+        self.port = listen(self.grpc_server, host_name=self._host_name, port=self.port, options=self._options)
         self.set_serving(is_serving=True)
         signal.set_wakeup_fd(self._wake, warn_on_full_buffer=False)
         signal.signal(signal.SIGTERM, lambda *_: self._drain())
+        keep_signals_from_children()
         self.grpc_server.start()
 
     def _add_control(self) -> None:
@@ -171,8 +202,8 @@ class WorkerServer:
             shared_port.give_to_successor(self.port)
             # First the balancer stops sending clients, then the server refuses new requests.
             self.health.enter_graceful_shutdown()
-            self._drain_interceptor.refuse_new()
-            is_finished = self._drain_interceptor.wait_finished(self._grace_s)
+            self._admission.refuse_new()
+            is_finished = self._admission.wait_finished(self._grace_s)
             time.sleep(FLUSH_S)
             shared_port.spread_evenly(self.port)
             if is_finished:
@@ -195,22 +226,40 @@ def control_services(*, has_administration: bool) -> list[str]:
     return [service.full_name for file in files for service in file.services_by_name.values()]
 
 
-class DrainInterceptor(grpc.ServerInterceptor):
-    """Refuses new requests while the server ends, except for health and load. Must be the first interceptor.
+class Admission(grpc.ServerInterceptor):
+    """Refuses new requests while the server ends or is full, except for health and load. Must be the first interceptor.
 
     gRPC's own `stop` is not enough. It answers calls that have just arrived with CANCELLED, which clients do not retry
-    at another location. And it can only wait for a fixed time, because the streams of watchers never end.
+    at another location. And it can only wait for a fixed time, because the streams of watchers never end. gRPC's
+    own limit would count those streams, and refuse health checks.
     """
 
-    def __init__(self, refusers: ThreadPoolExecutor, threads: RequestThreads) -> None:
-        """Accept requests. Refusals run on `refusers`, so they need not wait for running requests."""
+    def __init__(
+        self,
+        refusers: ThreadPoolExecutor,
+        threads: RequestThreads,
+        *,
+        limit: int | None,
+        counters: Sequence[CountRequests],
+    ) -> None:
+        """Accept requests.
+
+        Args:
+            refusers: Refusals run on these threads, so they need not wait for running requests.
+            threads: Those of the server.
+            limit: The most requests at the same time; None: any number.
+            counters: They count a refusal by the limit as a failed request.
+        """
+        self._limit = math.inf if limit is None else limit
+        self._counters = counters
         self._refusers = refusers
         self._threads = threads
         self._accepts = True
         self._running = _RunningRequests()
+        """From their arrival until their methods return."""
+        self._answering = _RunningRequests()
+        """From the start of their methods until their responses are sent."""
         self._methods = CountedMethods(None)
-        # A stream-stream method answers without reading the request, and callers of every kind accept its status.
-        self._refusal: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(_refuse)
 
     def refuse_new(self) -> None:
         """Refuse new requests with UNAVAILABLE from now on."""
@@ -218,7 +267,8 @@ class DrainInterceptor(grpc.ServerInterceptor):
 
     def wait_finished(self, timeout_s: float) -> bool:
         """Wait until all requests are done and their responses sent; return False after the timeout."""
-        return self._running.wait_empty(timeout_s)
+        deadline = time.monotonic() + timeout_s
+        return all(each.wait_empty(deadline - time.monotonic()) for each in (self._running, self._answering))
 
     def intercept_service(
         self,
@@ -233,11 +283,24 @@ class DrainInterceptor(grpc.ServerInterceptor):
         count = Count(self._running)
         if not self._accepts:
             self._threads.own = self._refusers
-            return self._refusal
+            return _refusal(*ENDING)
+        if self._running.number > self._limit:
+            count.end()
+            self._threads.own = self._refusers
+            return self._count_refusal(handler_call_details)
         handler = continuation(handler_call_details)
         if handler is None:
             return None
-        return counted(with_behaviour(handler, _until_sent(behaviour_of(handler), self._running)), count)
+        return counted(with_behaviour(handler, _until_sent(behaviour_of(handler), self._answering)), count)
+
+    def _count_refusal(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
+        def refusal(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
+            return _refusal(*FULL)
+
+        chain: Callable[[grpc.HandlerCallDetails], grpc.RpcMethodHandler[Any, Any] | None] = refusal
+        for counter in self._counters:
+            chain = partial(counter.intercept_service, chain)
+        return chain(details)
 
 
 class _NoteThreads(grpc.ServerInterceptor):
@@ -260,21 +323,21 @@ class _RunningRequests:
     """The number of running requests."""
 
     def __init__(self) -> None:
-        self._number = 0
+        self.number = 0
         self._changed = threading.Condition()
 
     def start_request(self) -> None:
         with self._changed:
-            self._number += 1
+            self.number += 1
 
     def end_request(self) -> None:
         with self._changed:
-            self._number -= 1
+            self.number -= 1
             self._changed.notify_all()
 
     def wait_empty(self, timeout_s: float) -> bool:
         with self._changed:
-            return self._changed.wait_for(lambda: self._number == 0, timeout_s)
+            return self._changed.wait_for(lambda: self.number == 0, timeout_s)
 
 
 def _until_sent(behaviour: Callable[..., Any], running: _RunningRequests) -> Callable[..., Any]:
@@ -289,12 +352,22 @@ def _until_sent(behaviour: Callable[..., Any], running: _RunningRequests) -> Cal
     return counted_until_sent
 
 
-def _refuse(_request: Any, context: grpc.ServicerContext) -> NoReturn:
-    context.abort(grpc.StatusCode.UNAVAILABLE, ENDING)
-    raise AssertionError("abort() raises")
+def _refusal(code: grpc.StatusCode, reason: str) -> grpc.RpcMethodHandler[Any, Any]:
+    def refuse(_requests: Any, context: grpc.ServicerContext) -> NoReturn:
+        context.abort(code, reason)
+        raise AssertionError("abort() raises")
+
+    # A stream-stream method answers without reading the request, and callers of every kind accept its status.
+    return grpc.stream_stream_rpc_method_handler(refuse)
 
 
-def listen(server: grpc.Server | grpc.aio.Server, *, host_name: str, port: int) -> int:
+def with_port_sharing(options: Options | None) -> Options:
+    """Return a server's options. Unless they say otherwise, only a member of a cluster shares its port."""
+    given = tuple(options or ())
+    return given if _REUSE_PORT in dict(given) else (*given, (_REUSE_PORT, int(shared_port.MAY_SHARE)))
+
+
+def listen(server: grpc.Server | grpc.aio.Server, *, host_name: str, port: int, options: Options) -> int:
     """Make a server listen on every address of a host name, and return the port.
 
     gRPC itself is content with one of several addresses. Another process on 127.0.0.1 but not on ::1 would then
@@ -305,14 +378,16 @@ def listen(server: grpc.Server | grpc.aio.Server, *, host_name: str, port: int) 
         host_name: Name or literal address of this machine; `localhost` stands for both loopback addresses, if the
             machine has them.
         port: The port; 0: any free port, on the first address only.
+        options: Those of the server, from `with_port_sharing`.
 
     Raises:
         ConflictError: The port is taken.
         OperationError: The name is unknown or not of this machine, or the port needs more rights.
     """
     place = f"[{host_name}]:{port}" if ":" in host_name else f"{host_name}:{port}"
+    is_shared = bool(dict(options)[_REUSE_PORT])
     try:
-        free = [address for address in addresses_of(host_name) if _is_bindable(*address, port=port)]
+        free = [each for each in addresses_of(host_name) if _is_bindable(*each, port=port, is_shared=is_shared)]
     except OSError as error:
         if error.errno == errno.EADDRINUSE:
             raise ConflictError(f"cannot listen on {place}: the port is taken") from error
@@ -328,13 +403,13 @@ def listen(server: grpc.Server | grpc.aio.Server, *, host_name: str, port: int) 
     return bound
 
 
-def _is_bindable(family: int, host: str, *, port: int) -> bool:
+def _is_bindable(family: int, host: str, *, port: int, is_shared: bool) -> bool:
     """Return False if this machine does not have the address; raise OSError if binding fails for another reason.
 
     gRPC would only report that it failed, and write its own lines to stderr.
     """
     try:
-        try_to_bind(family, host, port, is_shared=shared_port.MAY_SHARE)
+        try_to_bind(family, host, port, is_shared=is_shared)
     except OSError as error:
         if error.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:
             return False

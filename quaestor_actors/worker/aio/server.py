@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import signal
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from concurrent.futures import Executor
 from functools import partial
 from typing import Any
 
@@ -17,14 +19,25 @@ from grpc_reflection.v1alpha import reflection
 from quaestor_actors.rpc import load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
 from quaestor_actors.serving.broken_server import is_broken_by_client
 from quaestor_actors.worker import shared_port
-from quaestor_actors.worker.aio.counting import call_task
+from quaestor_actors.worker.aio.counting import CountRequests, call_task
 from quaestor_actors.worker.aio.orca import watch_orca
 from quaestor_actors.worker.aio.reporter import LoadReporter
 from quaestor_actors.worker.cancellation import CancellableRequests
 from quaestor_actors.worker.counting import CountedMethods
+from quaestor_actors.worker.forks import keep_signals_from_children
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import orca_service
-from quaestor_actors.worker.server import ENDING, FLUSH_S, GOODBYE_S, WHOLE_SERVER, control_services, listen
+from quaestor_actors.worker.server import (
+    ENDING,
+    FLUSH_S,
+    FULL,
+    GOODBYE_S,
+    WHOLE_SERVER,
+    Options,
+    control_services,
+    listen,
+    with_port_sharing,
+)
 
 Status = health_pb2.HealthCheckResponse.ServingStatus
 
@@ -43,7 +56,7 @@ class WorkerServer:
     have threads of their own.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - all by name, two needed
         self,
         *,
         port: int,
@@ -54,10 +67,16 @@ class WorkerServer:
         reflected: tuple[str, ...] = (),
         interceptors: Sequence[grpc.aio.ServerInterceptor] = (),
         cancellable: CancellableRequests | None = None,
+        migration_thread_pool: Executor | None = None,
+        handlers: Sequence[grpc.GenericRpcHandler] | None = None,
+        options: Options | None = None,
+        maximum_concurrent_rpcs: int | None = None,
+        compression: grpc.Compression | None = None,
     ) -> None:
         """Make the server, in a running event loop. Add your services to `grpc_server`, then call `start`.
 
         The arguments are those of the synchronous `WorkerServer`. After `grace_s` running coroutines are cancelled.
+        `migration_thread_pool` runs the methods that are no coroutines, as in `grpc.aio.server`.
         """
         self.port = port
         self._host_name = host_name
@@ -72,10 +91,16 @@ class WorkerServer:
         self._broken: BaseException | None = None
         self._hand_on: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None = None
         self.health = HealthServicer()
-        self._drain_interceptor = DrainInterceptor()
+        self._admission = Admission(
+            limit=maximum_concurrent_rpcs, counters=[each for each in interceptors if isinstance(each, CountRequests)]
+        )
+        self._options = with_port_sharing(options)
         self.grpc_server = grpc.aio.server(
-            interceptors=[self._drain_interceptor, *interceptors],
-            options=(("grpc.so_reuseport", int(shared_port.MAY_SHARE)),),
+            migration_thread_pool,
+            handlers=handlers,
+            interceptors=[self._admission, *interceptors],
+            options=self._options,
+            compression=compression,
         )
 
     async def start(self) -> None:
@@ -89,9 +114,10 @@ class WorkerServer:
         loop = asyncio.get_running_loop()
         self._hand_on = loop.get_exception_handler()
         loop.set_exception_handler(self._loop_failed)
-        self.port = listen(self.grpc_server, host_name=self._host_name, port=self.port)
+        self.port = listen(self.grpc_server, host_name=self._host_name, port=self.port, options=self._options)
         self.set_serving(is_serving=True)
         loop.add_signal_handler(signal.SIGTERM, self._drain)
+        keep_signals_from_children()
         await self.grpc_server.start()
 
     def _add_control(self) -> None:
@@ -130,8 +156,8 @@ class WorkerServer:
             shared_port.give_to_successor(self.port)
             # First the balancer stops sending clients, then the server refuses new requests.
             self.health.enter_graceful_shutdown()
-            self._drain_interceptor.refuse_new()
-            is_finished = await self._drain_interceptor.wait_finished(self._grace_s)
+            self._admission.refuse_new()
+            is_finished = await self._admission.wait_finished(self._grace_s)
             await asyncio.sleep(FLUSH_S)
             shared_port.spread_evenly(self.port)
             if is_finished:
@@ -156,20 +182,20 @@ class WorkerServer:
             self._stopping = asyncio.create_task(self.stop(), name="drain")
 
 
-class DrainInterceptor(grpc.aio.ServerInterceptor):
-    """Refuses new requests while the server ends, except for health and load. Must be the first interceptor.
+class Admission(grpc.aio.ServerInterceptor):
+    """Refuses new requests while the server ends or is full, except for health and load. Must be the first interceptor.
 
     gRPC's own `stop` is not enough. It answers calls that have just arrived with CANCELLED, which clients do not retry
-    at another location, or not at all.
+    at another location, or not at all. gRPC's own limit would count the streams of watchers, and refuse health checks.
     """
 
-    def __init__(self) -> None:
-        """Accept requests."""
+    def __init__(self, *, limit: int | None, counters: Sequence[CountRequests]) -> None:
+        """Accept `limit` requests at the same time; None: any number. The counters count further ones as failed."""
+        self._limit = math.inf if limit is None else limit
+        self._counters = counters
         self._accepts = True
         self._running: set[asyncio.Task[Any]] = set()
         self._methods = CountedMethods(None)
-        # A stream-stream method answers without reading the request, and callers of every kind accept its status.
-        self._refusal: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(_refuse)
 
     def refuse_new(self) -> None:
         """Refuse new requests with UNAVAILABLE from now on."""
@@ -189,15 +215,30 @@ class DrainInterceptor(grpc.aio.ServerInterceptor):
         """Refuse a request, or count it until its response is sent."""
         if self._methods.has(handler_call_details.method):
             if not self._accepts:
-                return self._refusal
+                return _refusal(*ENDING)
+            if len(self._running) >= self._limit:
+                return await self._count_refusal(handler_call_details)
             task = call_task()
             self._running.add(task)
             task.add_done_callback(self._running.discard)
         return await continuation(handler_call_details)
 
+    async def _count_refusal(self, details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
+        async def refusal(_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
+            return _refusal(*FULL)
 
-async def _refuse(_requests: Any, context: grpc.aio.ServicerContext[Any, Any]) -> None:
-    await context.abort(grpc.StatusCode.UNAVAILABLE, ENDING)
+        chain: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]] = refusal
+        for counter in self._counters:
+            chain = partial(counter.intercept_service, chain)
+        return await chain(details)
+
+
+def _refusal(code: grpc.StatusCode, reason: str) -> grpc.RpcMethodHandler[Any, Any]:
+    async def refuse(_requests: Any, context: grpc.aio.ServicerContext[Any, Any]) -> None:
+        await context.abort(code, reason)
+
+    # A stream-stream method answers without reading the request, and callers of every kind accept its status.
+    return grpc.stream_stream_rpc_method_handler(refuse)
 
 
 class HealthServicer(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc_health has no types

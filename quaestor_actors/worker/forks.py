@@ -1,0 +1,49 @@
+"""Keeps a server's signal handling out of the processes that it forks.
+
+A child inherits the handler of SIGTERM, so it would not end at that signal. It also inherits the descriptor to which
+Python writes each signal, so an asyncio server would take the child's signals for its own. Programs that a child
+executes inherit neither.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+
+
+class _Forks:
+    """Resets the signal handling of each child."""
+
+    def __init__(self) -> None:
+        self.handler: object = None
+        """The server's handler of SIGTERM; None: no server has started in this process."""
+        self._masks: dict[int, set[int | signal.Signals]] = {}
+        """The signals that each forking thread had blocked before."""
+        os.register_at_fork(before=self._block, after_in_parent=self._unblock, after_in_child=self._reset)
+
+    def _block(self) -> None:
+        # The parent may signal the child before the child has run any code. That signal has to wait for the reset.
+        if self.handler is not None:
+            self._masks[threading.get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+
+    def _unblock(self) -> None:
+        if (mask := self._masks.pop(threading.get_ident(), None)) is not None:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    def _reset(self) -> None:
+        if self.handler is not None:
+            signal.set_wakeup_fd(-1)
+            # A handler that the program has installed since then is its own matter.
+            if signal.getsignal(signal.SIGTERM) is self.handler:
+                signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            self.handler = None
+        self._unblock()
+
+
+_forks = _Forks()
+
+
+def keep_signals_from_children() -> None:
+    """Let no child inherit the present handler of SIGTERM, or the wake-up descriptor."""
+    _forks.handler = signal.getsignal(signal.SIGTERM)
