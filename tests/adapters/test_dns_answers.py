@@ -151,6 +151,31 @@ def test__a_long_answer__is_cut_for_udp_and_complete_by_tcp(query: dict[str, int
     assert [len(complete.answer[0]), len(complete.additional)] == [100, 100]
 
 
+@pytest.mark.parametrize(("kind", "record_bytes"), [("SRV", 48), ("A", 16)])
+def test__a_cut_answer__has_the_records_that_fit(kind: str, record_bytes: int) -> None:
+    answered = Answered(*(("Worker", f"10.0.0.{number}", 80) for number in range(100)))
+    wire = answered.send(dns.message.make_query("Worker.quaestor", kind, use_edns=0, payload=UDP_BYTES).to_wire())
+    assert wire is not None
+    assert UDP_BYTES - record_bytes < len(wire) <= UDP_BYTES
+    cut = dns.message.from_wire(wire)
+    assert cut.flags & dns.flags.TC
+
+
+def test__cut_srv_records__name_the_same_locations_whatever_their_loads() -> None:
+    locations = [("Worker", f"10.0.0.{number}", 80) for number in range(100)]
+    first, second = (
+        {record.target for record in Answered(*each).ask("Worker.quaestor", "SRV").answer[0]}
+        for each in (locations, locations[::-1])
+    )
+    assert first == second
+
+
+def test__the_target_of_srv__is_not_compressed() -> None:
+    wire = Answered(("Worker", "10.0.0.1", 80)).send(dns.message.make_query("Worker.quaestor", "SRV").to_wire())
+    assert wire is not None
+    assert (80).to_bytes(2, "big") + dns.message.from_wire(wire).answer[0][0].target.to_wire() in wire
+
+
 def test__a_host_name_without_address__is_left_out() -> None:
     answered = Answered(("Worker", "10.0.0.1", 80), ("Worker", "no-such-host.invalid", 80))
     assert texts(answered.ask("Worker.quaestor").answer) == ["Worker.quaestor. A 10.0.0.1"]

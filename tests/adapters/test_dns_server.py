@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -10,6 +11,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
@@ -187,6 +189,36 @@ def test__multicast_dns_uses_the_port_on_all_addresses__questions_arrive_here(st
         asked = start(port=multicast.getsockname()[1])
         question = dns.message.make_query("quaestor", "SOA")
         assert dns.query.udp(question, "127.0.0.1", port=asked.port, timeout=DEADLINE_S).answer
+
+
+_TWO_ADDRESSES = """if True:
+    import socket, sys
+    import dns.message
+    from support.running_balancer import RunningBalancer
+    from quaestor_actors.core.spec import DnsSpec
+    host, own, asked = sys.argv[1:]
+    running = RunningBalancer(dns=DnsSpec(port=5353, host=host))
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as client:
+        client.settimeout(20)
+        client.bind((own, 0))
+        client.sendto(dns.message.make_query("quaestor", "SOA").to_wire(), (asked, 5353))
+        print(client.recvfrom(512)[1][0])
+    running.close()
+"""
+
+
+@pytest.mark.parametrize(
+    ("host", "own", "asked"),
+    [("0.0.0.0", "127.0.0.1", "127.0.0.2"), ("::", "::1", "fd00::2")],  # noqa: S104 - in a network of its own
+)
+def test__listening_on_all_addresses__the_answer_comes_from_the_asked_one(host: str, own: str, asked: str) -> None:
+    network = f"ip link set lo up && ip address add {asked} dev lo {'nodad' if ':' in asked else ''}"
+    alone = ["unshare", "--net", "--map-root-user", "sh", "-c", f'{network} && exec "$@"', "sh"]
+    if not shutil.which("unshare") or subprocess.run([*alone, "true"], capture_output=True, check=False).returncode:
+        pytest.skip("needs unshare, iproute2, network namespaces and this version of IP")
+    command = [*alone, sys.executable, "-c", _TWO_ADDRESSES, host, own, asked]
+    done = subprocess.run(command, cwd=Path(__file__).parents[1], capture_output=True, text=True, check=False)
+    assert done.stdout == f"{asked}\n", done.stderr
 
 
 @pytest.mark.parametrize(

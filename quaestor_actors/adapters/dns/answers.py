@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+import zlib
 from collections.abc import Container, Iterable, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import NamedTuple, Protocol
 
@@ -95,8 +96,8 @@ class Answers:
         self._has_view = asyncio.Event()
         server = f"{name_of_address(host)}.{domain}."
         # Serial, refresh, retry, expire, and the time for which resolvers remember that there is no such name.
-        self._authority = _rrset(self._domain, "SOA", [f"{server} hostmaster.{domain}. 1 3600 600 86400 {TTL_S}"])
-        self._name_server = _rrset(self._domain, "NS", [server])
+        self._authority = _record(self._domain, "SOA", f"{server} hostmaster.{domain}. 1 3600 600 86400 {TTL_S}")
+        self._name_server = _record(self._domain, "NS", server)
 
     def open(self) -> None:
         """Answer the waiting questions, and all new ones at once: the first view is complete."""
@@ -136,7 +137,7 @@ class Answers:
             await self._fill(response, query.question[0])
         # Without EDNS, 512 bytes are the limit of UDP, which dnspython also takes for anything smaller.
         longest = min(query.payload, UDP_BYTES) if is_udp else TCP_BYTES
-        return response.to_wire(max_size=max(longest, 1), prefer_truncation=True, want_shuffle=False)
+        return _to_wire(response, max(longest, 1))
 
     async def _fill(self, response: dns.message.Message, question: dns.rrset.RRset) -> None:
         response.flags |= dns.flags.AA
@@ -188,14 +189,12 @@ class Answers:
             response.answer += _address_records(question.name, dict.fromkeys(place.address for place in places))
 
     def _add_servers(self, response: dns.message.Message, name: dns.name.Name, places: Iterable[_Place]) -> None:
-        servers = []
         for address, choice in places:
             port = choice.location.port
             server = dns.name.from_text(name_of_server(address, port), self._domain)
             # One priority for all: clients leave a location with a higher number alone while the first one answers.
-            servers.append(f"0 {choice.weight} {port} {server}")
+            response.answer.append(_record(name, "SRV", f"0 {choice.weight} {port} {server}"))
             response.additional += _address_records(server, [address])
-        response.answer.append(_rrset(name, "SRV", servers))
 
     async def _places_of(self, choices: Sequence[Choice]) -> tuple[list[_Place], str]:
         """Return the locations with an address; without any, why one has none.
@@ -228,11 +227,23 @@ class Answers:
         return next((f"{each.host_name}: {error}" for each, error in failures if isinstance(error, Exception)), "")
 
 
+def _to_wire(response: dns.message.Message, longest: int) -> bytes:
+    """Return a response with the records that fit. Of too many SRV records, these are the same ones each time.
+
+    HAProxy drops each server that an answer lacks, and needs a second for each new one.
+    """
+    write = partial(response.to_wire, max_size=longest, prefer_truncation=True, want_shuffle=False)
+    wire = write()
+    is_cut = int.from_bytes(wire[2:4], "big") & dns.flags.TC
+    if not is_cut or any(record.rdtype != dns.rdatatype.SRV for record in response.answer):
+        return wire
+    # By port and target, which follow priority and weight. The checksum spreads the choice over the hosts.
+    response.answer.sort(key=lambda record: zlib.crc32(record[0].data[4:]))
+    return write()
+
+
 def _address_records(name: dns.name.Name, addresses: Iterable[_Address]) -> list[dns.rrset.RRset]:
-    by_type: dict[dns.rdatatype.RdataType, list[str]] = {}
-    for address in addresses:
-        by_type.setdefault(_type_of(address), []).append(str(address))
-    return [_rrset(name, kind.name, texts) for kind, texts in by_type.items()]
+    return [_record(name, _type_of(address).name, str(address)) for address in addresses]
 
 
 @lru_cache(maxsize=4096)
@@ -245,14 +256,19 @@ def _type_of(address: _Address) -> dns.rdatatype.RdataType:
     return dns.rdatatype.A if isinstance(address, IPv4Address) else dns.rdatatype.AAAA
 
 
-def _rrset(name: dns.name.Name, kind: str, texts: Iterable[str]) -> dns.rrset.RRset:
-    return dns.rrset.from_rdata_list(name, TTL_S, [_data(kind, text) for text in texts])
+def _record(name: dns.name.Name, kind: str, text: str) -> dns.rrset.RRset:
+    """Return a set of one record. dnspython cuts a long answer only between sets.
+
+    Clients that never ask again by TCP, such as HAProxy, use the records that fit.
+    """
+    return dns.rrset.from_rdata(name, TTL_S, _data(kind, text))
 
 
 @lru_cache(maxsize=4096)
 def _data(kind: str, text: str) -> dns.rdata.Rdata:
     """Return the data of a record. To read its text takes longer than the rest of an answer."""
-    return dns.rdata.from_text("IN", kind, text)
+    # As plain bytes, because dnspython 2.7 would compress the target of SRV, which RFC 2782 forbids.
+    return dns.rdata.from_text("IN", kind, text).to_generic()
 
 
 def _asks_for(question: dns.rrset.RRset, kind: dns.rdatatype.RdataType) -> bool:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import errno
 import socket
+import struct
 from collections.abc import Container
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from ipaddress import ip_address
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
@@ -24,6 +25,15 @@ CONNECTIONS = 100
 
 IDLE_S = 10.0
 """A connection without a complete question for this long is closed."""
+
+_LONGEST_DATAGRAM = 65_535
+_IP_PKTINFO = 8
+"""The module `socket` names it only from Python 3.12 on."""
+_IN_PKTINFO = struct.Struct("i4s4s")
+_IN6_PKTINFO = struct.Struct("16sI")
+_ANCILLARY_BYTES = socket.CMSG_SPACE(_IN6_PKTINFO.size)
+
+_Ancillary = tuple[int, int, bytes]
 
 
 class DnsServer:
@@ -53,7 +63,7 @@ class DnsServer:
         self._discovery = discovery
         self._others = others
         self._answers: Answers | None = None
-        self._listening: list[asyncio.Server | asyncio.DatagramTransport] = []
+        self._listening: list[asyncio.Server | _Datagrams] = []
 
     async def start(self) -> None:
         """Listen on each address of the host.
@@ -71,10 +81,7 @@ class DnsServer:
             connections = _Connections(answers)
             for tcp, udp in pairs:
                 self._listening.append(await asyncio.start_server(connections.serve, sock=tcp))
-                transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(
-                    lambda: _Datagrams(answers, self._loop), sock=udp
-                )
-                self._listening.append(transport)
+                self._listening.append(_Datagrams(udp, answers, self._loop))
             sockets.pop_all()
 
     def open(self) -> None:
@@ -88,35 +95,65 @@ class DnsServer:
 
     def close(self) -> None:
         """Stop listening. Questions under way end with the loop."""
-        for each in self._listening:
-            each.close()
+        while self._listening:
+            self._listening.pop().close()
 
 
-class _Datagrams(asyncio.DatagramProtocol):
-    """Questions by UDP."""
+class _Datagrams:
+    """Questions by UDP.
 
-    def __init__(self, answers: Answers, loop: LoopThread) -> None:
+    Resolvers drop an answer that does not come from the address that they have asked. On a socket for all addresses,
+    only the ancillary data of a datagram tell and set that address, and asyncio's transports have none.
+    """
+
+    def __init__(self, udp: socket.socket, answers: Answers, loop: LoopThread) -> None:
+        self._socket = udp
         self._answers = answers
         self._loop = loop
         self._waiting = 0
-        self._transport: asyncio.DatagramTransport
+        udp.settimeout(0)
+        if udp.family == socket.AF_INET:
+            udp.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
+        else:
+            udp.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
+        asyncio.get_running_loop().add_reader(udp, self._receive)
 
-    def connection_made(self, transport: asyncio.DatagramTransport) -> None:  # type: ignore[override]
-        self._transport = transport
+    def close(self) -> None:
+        """Stop listening."""
+        asyncio.get_running_loop().remove_reader(self._socket)
+        self._socket.close()
 
-    def datagram_received(self, data: bytes, addr: tuple[str, int]) -> None:
+    def _receive(self) -> None:
+        try:
+            question, destination, _, client = self._socket.recvmsg(_LONGEST_DATAGRAM, _ANCILLARY_BYTES)
+        except OSError:
+            # Such as a datagram with a wrong checksum.
+            return
         if self._waiting < QUESTIONS_AT_ONCE:
             self._waiting += 1
-            self._loop.spawn(self._answer(data, addr))
+            self._loop.spawn(self._answer(question, client, [_as_source(*each) for each in destination]))
 
-    async def _answer(self, question: bytes, client: tuple[str, int]) -> None:
+    async def _answer(self, question: bytes, client: tuple[str, int], source: list[_Ancillary]) -> None:
         try:
             answer = await self._answers.answer(question, is_udp=True)
         finally:
             self._waiting -= 1
-        # The server may have been closed while the question waited.
-        if answer is not None and not self._transport.is_closing():
-            self._transport.sendto(answer, client)
+        if answer is not None:
+            # The server may have been closed meanwhile, or its buffer be full. The client asks again.
+            with suppress(OSError):
+                self._socket.sendmsg([answer], source, 0, client)
+
+
+def _as_source(level: int, kind: int, destination: bytes) -> _Ancillary:
+    """Return the source of an answer, from the destination of its question: ip(7), ipv6(7).
+
+    The route chooses the interface, except for a link-local address, which is only valid on its own.
+    """
+    if level == socket.IPPROTO_IP:
+        _, address, _ = _IN_PKTINFO.unpack(destination)
+        return level, kind, _IN_PKTINFO.pack(0, address, b"")
+    address, interface = _IN6_PKTINFO.unpack(destination)
+    return level, kind, _IN6_PKTINFO.pack(address, interface if ip_address(address).is_link_local else 0)
 
 
 class _Connections:
