@@ -249,7 +249,7 @@ def test__dropped_when_its_timeout_ends__starts_nothing_more() -> None:
                 server=(f"127.0.0.1:{mute.getsockname()[1]}", None),
                 timing=PATIENT,
                 connect_limit=ConnectLimit(10),
-                pause=lambda _away_s: 0.1,
+                pause=lambda _away_s, _failure: 0.1,
                 obstacle=no_obstacle,
                 changed=lambda _names: None,
                 on_check=lambda _duration_s: None,

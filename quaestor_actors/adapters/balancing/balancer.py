@@ -321,7 +321,9 @@ class _Engine:
         self._dns: DnsServer | None = None
         self._without_grpc: Container[Registration] = ()
         if spec.dns is None:
-            self._health = HealthWatch(loop=loop, timing=timing, on_report=self._health_reported)
+            self._health = HealthWatch(
+                loop=loop, timing=timing, on_report=self._health_reported, may_lack_grpc=lambda one: not one.is_static
+            )
         else:
             # Imported here because nobody else needs dnspython.
             from quaestor_actors.adapters.dns.location_watch import LocationWatch  # noqa: PLC0415

@@ -13,16 +13,20 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.health.grpc_health import HealthReport, HealthTarget, HealthTiming, HealthWatch
+from quaestor_actors.adapters.health.grpc_health import (
+    GRPC_PAUSES_S,
+    HealthReport,
+    HealthTarget,
+    HealthTiming,
+    HealthWatch,
+    is_other_protocol,
+)
 from quaestor_actors.adapters.health.plain_probes import accepts_connections
 from quaestor_actors.core.location import Registration
 from quaestor_actors.core.member.state import Health
 
 CHECK_PAUSE_S = 1.0
 """The pause between two connections by TCP."""
-
-GRPC_PAUSES_S = (1.0, 600.0)
-"""The pause before gRPC is tried again. It doubles from the first to the last."""
 
 _SPEAKS_OTHERWISE = "accepts connections, but speaks no gRPC: only DNS names it"
 
@@ -115,6 +119,8 @@ class LocationWatch:
             if accepts and report is not None and report.health is not Health.TIMEOUT:
                 self._by_grpc.remove(key)
                 server.report = None
+                if is_other_protocol(report.detail):
+                    pause_s = last_pause_s
                 grpc_at, pause_s = self._loop.time() + pause_s, min(2 * pause_s, last_pause_s)
             elif grpc_at < math.inf and (not accepts or self._loop.time() >= grpc_at):
                 self._by_grpc.add(key, server.target)

@@ -21,6 +21,7 @@ from __future__ import annotations
 import asyncio
 import math
 import random
+import re
 import time
 from collections.abc import Awaitable, Callable, Collection, Hashable
 from dataclasses import dataclass, field
@@ -93,6 +94,14 @@ FIRST_POLL_S = 0.05
 WATCH_PAUSES_S = (1.0, 60.0)
 """A server that refuses `Watch` is polled instead. The link tries `Watch` again after the first pause, then after twice
 as long, and so on up to the last."""
+
+GRPC_PAUSES_S = (1.0, 600.0)
+"""The pause before gRPC is tried again on a server that seems to speak another protocol, and logs each attempt. It
+doubles from the first to the last. After an answer in another protocol, it is the last at once."""
+
+_OTHER_PROTOCOL = re.compile(r"Failed parsing HTTP/2|Trying to connect an http1\.x server")
+_HUNG_UP = re.compile(r"Socket closed|Connection reset by peer|Broken pipe|End of TCP stream")
+"""Only gRPC's texts tell why a connection has failed."""
 
 _NO_ANSWER = frozenset(
     {grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNAVAILABLE}
@@ -197,6 +206,7 @@ class HealthWatch(Generic[Key]):
         timing: HealthTiming,
         on_report: Callable[[HealthReport[Key]], None],
         on_check: Callable[[Key, float], None] | None = None,
+        may_lack_grpc: Callable[[Key], bool] = lambda _: False,
     ) -> None:
         """Start without targets.
 
@@ -205,11 +215,13 @@ class HealthWatch(Generic[Key]):
             timing: timeouts and periods.
             on_report: see the class.
             on_check: gets a target of the server, and the duration of each `Check`, including those without an answer.
+            may_lack_grpc: tells whether a target is known to run, but not in which protocol; see `GRPC_PAUSES_S`.
         """
         self._loop = loop
         self._timing = timing
         self._on_report = on_report
         self._on_check = on_check
+        self._may_lack_grpc = may_lack_grpc
         self._connect_limit = ConnectLimit(CONNECTING_SERVICES)
         self._watched: dict[Key, _WatchedTarget[Key]] = {}
         self._joinable: dict[Server, _SharedConnection[Key]] = {}
@@ -221,7 +233,7 @@ class HealthWatch(Generic[Key]):
         """Watch a target under a key of the caller; it replaces the previous target of the key."""
         self.remove(key)
         names = target.service_names or ("",)
-        shared = self._connection_for(target, len(names))
+        shared = self._connection_for(key, target, len(names))
         self._watched[key] = _WatchedTarget(shared=shared, server=target.server, names=names)
         for name in names:
             shared.keys.setdefault(name, {})[key] = None
@@ -276,7 +288,7 @@ class HealthWatch(Generic[Key]):
         if tasks:
             await asyncio.wait(tasks)
 
-    def _connection_for(self, target: HealthTarget, size: int) -> _SharedConnection[Key]:
+    def _connection_for(self, key: Key, target: HealthTarget, size: int) -> _SharedConnection[Key]:
         server = target.server
         shared = None if target.process is not None else self._joinable.get(server)
         if shared is not None and shared.link.is_well and len(shared.keys) + size <= SHARING_SERVICES:
@@ -286,7 +298,7 @@ class HealthWatch(Generic[Key]):
             process=target.process,
             timing=self._timing,
             connect_limit=self._connect_limit,
-            pause=self._pause,
+            pause=partial(self._pause, may_lack_grpc=self._may_lack_grpc(key), has_tls=target.credentials is not None),
             obstacle=partial(self._obstacle, server[0]),
             on_check=lambda duration_s: self._checked(newest, duration_s),
             changed=lambda names: self._changed(newest, names),
@@ -300,7 +312,14 @@ class HealthWatch(Generic[Key]):
         if self._joinable.get(server) is shared:
             del self._joinable[server]
 
-    def _pause(self, away_s: float) -> float:
+    def _pause(self, away_s: float, failure: str | None, *, may_lack_grpc: bool, has_tls: bool) -> float:
+        if may_lack_grpc and failure is not None:
+            first_s, last_s = GRPC_PAUSES_S
+            if is_other_protocol(failure):
+                return last_s
+            # With TLS, the server may have refused a certificate whose file is renewed soon.
+            if not has_tls and _HUNG_UP.search(failure):
+                return min(away_s + first_s, last_s)
         return max(FIRST_RETRY_S, min(away_s / 25, LAST_RETRY_S), len(self._lost) / RETRIES_PER_S)
 
     async def _obstacle(self, address: str) -> str | None:
@@ -361,7 +380,7 @@ class HealthLink:
         process: ProcessId | None = None,
         timing: HealthTiming,
         connect_limit: ConnectLimit,
-        pause: Callable[[float], float],
+        pause: Callable[[float, str | None], float],
         obstacle: Callable[[], Awaitable[str | None]],
         changed: Callable[[Collection[str]], None],
         on_check: Callable[[float], None],
@@ -373,7 +392,8 @@ class HealthLink:
             process: The process that counts if others share the server's port.
             timing: Timeouts and periods.
             connect_limit: Limits how many services are asked for the first time at once, over all links.
-            pause: Returns the pause before the next reconnect, given the time since the loss.
+            pause: Returns the pause before the next reconnect, given the time since the loss, and its cause if the
+                server has never answered.
             obstacle: Returns why a connection would fail; None: it may succeed.
             changed: Called with the names of the services whose health may have changed.
             on_check: Called with the duration of each `Check`.
@@ -479,7 +499,8 @@ class HealthLink:
                     self._report_loss(obstacle)
                 if self._lost_at is None:
                     self._lost_at = loop.time()
-                await asyncio.sleep(self._pause(loop.time() - self._lost_at))
+                failure = self._lost if self._answered_at == -math.inf else None
+                await asyncio.sleep(self._pause(loop.time() - self._lost_at, failure))
         finally:
             limit_timer.cancel()
             self._release_limit()
@@ -713,6 +734,11 @@ class HealthLink:
         self._silence = None
         self._lost = f"{brief(cause).rstrip('.')} (connection to {self._address})"
         self._changed(tuple(self._names))
+
+
+def is_other_protocol(detail: str) -> bool:
+    """Return whether a connection has failed, by this text, because the server's answer is no HTTP/2."""
+    return _OTHER_PROTOCOL.search(detail) is not None
 
 
 def _health_of_status(service_name: str, status: int) -> ServiceHealth:
