@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 from support.bystander import member_of
@@ -24,6 +23,7 @@ from quaestor_actors.core.spec import AgentSpec, BalancerSpec, RecyclingSpec
 SETTLE_S = 2.0
 WEB = agent("Web", count=3, ports=(), recycling=RecyclingSpec(settle_s=SETTLE_S))
 ALONE = replace(WEB, process_count=1)
+OTHER = replace(WEB, agent_type="Other")
 STOPS_FIRST = replace(WEB, recycling=RecyclingSpec(settle_s=SETTLE_S, max_surge=0))
 KINDS = {
     "successor": WEB,
@@ -148,21 +148,17 @@ def test__few_calls__the_change_waits_until_they_are_enough(begin: Start) -> Non
     assert ("its new process failed" in site.fault, site.alive) == (True, site.first)
 
 
-@pytest.mark.parametrize("spec", [WEB, STOPS_FIRST], ids=["successor", "stops first"])
-def test__errors_in_the_step_replace__fail_the_change(begin: Start, spec: AgentSpec) -> None:
+@pytest.mark.parametrize(("spec", "kept"), [(WEB, 3), (STOPS_FIRST, 2)], ids=["successor", "stops first"])
+def test__errors_in_the_step_replace__fail_the_change(begin: Start, spec: AgentSpec, kept: int) -> None:
     site = begin(replace(spec, process_count=4))
     site.new = {"Web/2": 1.0}
     # As programs that need a second to start.
-    started: dict[int, float] = {}
-    now = site.tree.clock.now
-    site.tree.world.withholds = lambda _, each: (
-        now() < started.setdefault(each.location.port, now()) + 1.0 and each.location.port not in known
-    )
-    known = set(site.tree.discoverable)
+    started, now = dict.fromkeys(site.tree.discoverable, 0.0), site.tree.clock.now
+    site.tree.world.withholds = lambda _, each: now() < started.setdefault(each.location.port, now()) + 1.0
     site.change()
     site.wait(SETTLE_S + 1.0 + PROMPT_S)
     assert site.fault.startswith("Web/2: its new process failed")
-    assert site.first & site.alive
+    assert len(site.first & site.alive) == kept
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -174,9 +170,10 @@ def test__canary_that_begins_to_fail__fails_also_after_actors_have_died(begin: S
     site.tree.kill("agents")
     site.tree.kill("balancer")
     site.wait(3.0)
-    site.new = {"": 1.0}
+    site.new, canary = {"": 1.0}, site.tree.member("Web/1")
     site.wait(PROMPT_S)
     assert site.fault.startswith("Web/1: its new process failed")
+    assert not canary.is_alive
 
 
 @pytest.mark.parametrize("kind", ["successor", "stops first", "one member"])
@@ -206,6 +203,14 @@ def test__canary__survives(begin: Start, fail: tuple[str, ...]) -> None:
     assert not site.fault
 
 
+def test__outage_that_begins_before_the_last_old_member_leaves__counts_against_neither(begin: Start) -> None:
+    site = begin(ALONE)
+    site.old = site.new = {"": 1.0}
+    site.change(canary=ONE)
+    site.wait(15.0)
+    assert site.verdicts == [Verdict(number=2, is_canary=True)]
+
+
 def test__frontend_that_hangs__another_one_gives_the_numbers(begin: Start) -> None:
     site = begin(WEB)
     site.change(canary=ONE)
@@ -233,18 +238,11 @@ def test__second_service_of_an_agent__is_compared_by_itself(begin: Start) -> Non
     assert "calls of Admin," in site.fault
 
 
-OTHER = replace(WEB, agent_type="Other")
-
-
-@pytest.mark.parametrize(
-    ("before", "after"),
-    [((WEB,), (replace(WEB, process_count=4),)), ((WEB,), (WEB, OTHER))],
-    ids=["added member", "added agent"],
-)
-def test__addition__has_no_old_version(begin: Start, before: Any, after: Any) -> None:
-    site = begin(*before)
+@pytest.mark.parametrize("added", [(replace(WEB, process_count=4),), (WEB, OTHER)], ids=["member", "agent"])
+def test__addition__has_no_old_version(begin: Start, added: tuple[AgentSpec, ...]) -> None:
+    site = begin(WEB)
     site.new = {"": 1.0}
-    site.change(*after)
+    site.change(*added)
     site.wait(SETTLE_S + 0.1)
     assert site.verdicts == [Verdict(number=2)]
 

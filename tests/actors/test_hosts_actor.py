@@ -33,7 +33,7 @@ from quaestor_actors.actors.messages.supervision import Identity
 from quaestor_actors.actors.messages.view import HostView, LoadView, TreeView
 from quaestor_actors.core.crossing import CAPABILITY, SPOKEN
 from quaestor_actors.core.hosts.membership import FAREWELL, HOST, ROOT
-from quaestor_actors.core.offer_question import OfferQuestion
+from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion
 from quaestor_actors.core.spec import HostSpec
 
 NAMES = ("a1", "a2", "a3")
@@ -64,7 +64,8 @@ class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
                 self.send(sender, CommandReply(request_id=message.request_id, members=message.selectors, unknown=()))
             case OffersRequest():
                 objections = tuple("withheld" if each.service == self.name else "" for each in message.questions)
-                self.send(sender, OffersReply(request_id=message.request_id, objections=objections))
+                counted = tuple(CountedCalls(service=service, address=at) for service, at in message.watched)
+                self.send(sender, OffersReply(request_id=message.request_id, objections=objections, counted=counted))
             case LoadsRequest():
                 # Only the balancers of the other hosts have heard of calls.
                 known = LoadView(
@@ -319,6 +320,17 @@ def test__offers__a_host_that_cannot_answer_is_not_asked(world: World, versions:
     world.heard("a2", **{CAPABILITY: versions})
     assert world.find_objections("a2") == ("",)
     assert ("a2", "OffersRequest") not in Root.asked
+
+
+def test__offers__the_counted_calls_of_each_host_stay_apart(world: World) -> None:
+    for name in ("a2", "a3"):
+        world.heard(name, **{CAPABILITY: SPOKEN})
+    request = OffersRequest(request_id="", questions=(), watched=(("Web", "a1:5001"),))
+    external = world.system._base.actorRegistry["System:ExternalRequester"].address
+    world.system.send(world.hosts, PassedOn(request=request, reply_to=external))
+    world.settle()
+    (reply,) = (each for each in world.system.heard if isinstance(each, OffersReply))
+    assert [each.source.strip() for each in reply.counted] == ["a2", "a3"]
 
 
 def test__offers__a_new_actor_waits_for_the_first_greetings(world: World) -> None:

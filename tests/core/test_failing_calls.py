@@ -39,7 +39,7 @@ class Balancers:
         for address, calls in (("old:1", old), ("new:1", new)):
             self.totals[source, address] = self.totals[source, address].plus(calls)
 
-    def look(self, new: Watched = NEW, *, ejected_for: Calls | None = None) -> None:
+    def look(self, new: Watched = NEW, *, ejected: tuple[str, ...] = ()) -> None:
         self.now += LOOK_EVERY_S
         counted = tuple(
             CountedCalls(
@@ -47,7 +47,7 @@ class Balancers:
                 address=address,
                 source=source,
                 total=self.totals[source, address],
-                ejected_for=ejected_for if address == "new:1" else None,
+                ejected_for=(5, 5) if address in ejected else None,
                 is_from_server=self._is_from_server,
             )
             for source in self.sources
@@ -112,13 +112,25 @@ def test__shared_port__the_errors_and_the_ejection_of_the_old_process_do_not_cou
     balancers = Balancers()
     for version in (Version.BOTH, Version.BOTH, Version.NEW):
         balancers.add("a1", old=GOOD, new=BAD)
-        balancers.look(NEW._replace(version=version), ejected_for=BAD)
+        balancers.look(NEW._replace(version=version), ejected=("new:1",))
     for _ in range(20):
         balancers.add("a1", old=GOOD, new=Calls())
-        balancers.look(ejected_for=BAD)
+        balancers.look(ejected=("new:1",))
         assert not balancers.has_doubt
     balancers.run(3, new=BAD)
     assert balancers.failure
+
+
+@pytest.mark.parametrize("ejected", [("new:1",), ("new:1", "old:1")], ids=["the new one", "both"])
+def test__ejected_process_without_further_calls__fails_unless_the_old_version_is_ejected_too(
+    ejected: tuple[str, ...],
+) -> None:
+    """Both are ejected if another agent of the service does not fail."""
+    balancers = Balancers()
+    balancers.run(10)
+    for _ in range(12):
+        balancers.look(ejected=ejected)
+    assert bool(balancers.failure) == (len(ejected) == 1)
 
 
 def test__two_processes_on_one_port__are_of_neither_version() -> None:

@@ -1,10 +1,11 @@
-"""Faults in the wait for balancers before an old process stops."""
+"""Faults in the wait for balancers before an old process stops, and in the comparison of calls."""
 
 from __future__ import annotations
 
 from mutants.planting import Fault
 
 _TREE = ("tests/actors/test_offers.py",)
+_CALLS = ("tests/core/test_failing_calls.py", "tests/actors/test_failing_releases.py")
 
 FAULTS_OF_OFFERS = (
     Fault(
@@ -55,5 +56,54 @@ FAULTS_OF_OFFERS = (
         old="SUCCESSOR_TRIES = 3",
         new="SUCCESSOR_TRIES = 0",
         tests=("tests/adapters/test_objections.py",),
+    ),
+    Fault(
+        name="failing calls: a doubt holds up no member",
+        file="core/agent/trial.py",
+        old="    if trial.is_doubted:",
+        new="    if False:",
+        tests=_CALLS,
+    ),
+    Fault(
+        name="failing calls: a doubt holds up no commit",
+        file="core/agent/trial.py",
+        old="trial.attempts or trial.is_doubted",
+        new="trial.attempts",
+        tests=_CALLS,
+    ),
+    Fault(
+        name="failing calls: a doubt holds up no successor",
+        file="core/agent/successors.py",
+        old=" and not change.is_doubted",
+        new="",
+        tests=_CALLS,
+    ),
+    Fault(
+        name="failing calls: a moment of errors fails the change",
+        file="core/agent/failing_calls.py",
+        old="if not goes_on:",
+        new="if False:",
+        tests=_CALLS,
+    ),
+    Fault(
+        name="failing calls: the old version's latest calls do not count",
+        file="core/agent/failing_calls.py",
+        old="if not _is_higher(own, old.latest):",
+        new="if False:",
+        tests=_CALLS,
+    ),
+    Fault(
+        name="failing calls: ejected old members look healthy",
+        file="core/agent/failing_calls.py",
+        old="members and len(ejections) == len(members)",
+        new="False",
+        tests=_CALLS[:1],
+    ),
+    Fault(
+        name="failing calls: the next supervisor forgets the old version",
+        file="adapters/records/state_file.py",
+        old="group.calls.former.items()",
+        new="()",
+        tests=_CALLS,
     ),
 )

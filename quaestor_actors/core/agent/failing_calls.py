@@ -145,8 +145,8 @@ def judge(watch: Watch, look: Look, now: float, *, has_stopped_old: bool) -> tup
         has_stopped_old: whether an old process that served has stopped first, perhaps before any look.
     """
     by_place: dict[Place, list[CountedCalls]] = {}
-    for each in look.counted:
-        by_place.setdefault((each.service, each.address), []).append(each)
+    for counted in look.counted:
+        by_place.setdefault((counted.service, counted.address), []).append(counted)
     seen = {place: _see(found, watch.totals.get(place, {})) for place, found in by_place.items()}
     new = [each for each in look.watched if each.version is not Version.OLD]
     not_old = {each.place for each in new}
