@@ -10,7 +10,7 @@ Each answer of `/Versions/Which` is VERSION. BEHAVIOUR is one of:
 
 It has the server of the SDK. With `--plain` it has that of grpcio, whose port other processes may share. It listens on
 localhost, or on the address after `--host`. `--after` gives S. With `--needs FILE`, calls fail while that file is
-missing, like those of a service whose migration has not run.
+missing, like those of a service whose migration has not run. `--stock` is `--plain` without load reports.
 """
 
 from __future__ import annotations
@@ -57,13 +57,14 @@ def main() -> None:
     parser.add_argument("--after", type=float, default=1.5)
     parser.add_argument("--host", default="localhost")
     parser.add_argument("--plain", action="store_true")
+    parser.add_argument("--stock", action="store_true")
     parser.add_argument("--needs", type=Path)
     arguments = parser.parse_args()
     if arguments.behaviour == "exit":
         _fail()
     if arguments.behaviour == "hang":
         signal.pause()
-    serve = _serve_plain if arguments.plain else _serve
+    serve = partial(_serve_plain, reports_load=arguments.plain) if arguments.plain or arguments.stock else _serve
     set_unhealthy, wait = serve(partial(_answer, arguments.version, arguments.needs), arguments.host, arguments.port)
     later = {"fail": _fail, "sicken": set_unhealthy}.get(arguments.behaviour)
     if later is not None:
@@ -82,14 +83,17 @@ def _serve(which: Method, host: str, port: int) -> tuple[Callable[[], None], Cal
     return lambda: server.set_serving(is_serving=False), server.wait
 
 
-def _serve_plain(which: Method, host: str, port: int) -> tuple[Callable[[], None], Callable[[], object]]:
+def _serve_plain(
+    which: Method, host: str, port: int, *, reports_load: bool
+) -> tuple[Callable[[], None], Callable[[], object]]:
     """Start a server of grpcio with its defaults; the results are those of `_serve`."""
     load = ServiceLoad(request_capacity=CAPACITY)
     server = grpc.server(ThreadPoolExecutor(CAPACITY + WATCHERS), interceptors=[CountRequests(load)])
     _add_service(server, which)
     servicer = health.HealthServicer(experimental_non_blocking=False)
     health_pb2_grpc.add_HealthServicer_to_server(servicer, server)
-    load_reporting_pb2_grpc.add_LoadReportingGrpcServicer_to_server(LoadReporter({SERVICE: load}), server)
+    if reports_load:
+        load_reporting_pb2_grpc.add_LoadReportingGrpcServicer_to_server(LoadReporter({SERVICE: load}), server)
     server.add_insecure_port(f"{host}:{port}")
 
     def set_health(status: int) -> None:
