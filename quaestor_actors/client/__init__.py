@@ -1,4 +1,4 @@
-"""The client library for balanced services. It needs gRPC, and no other part of this project.
+"""The client library for balanced services. It needs gRPC, and none of the project's other dependencies.
 
 `quaestor_actors.client.aio` has the same names for asyncio.
 """
@@ -11,6 +11,7 @@ from quaestor_actors.client.errors import (
     ClientError,
     DiscoveryTimeoutError,
     NoLocationError,
+    NotReadyError,
 )
 from quaestor_actors.client.service_discovery import ServiceDiscovery
 from quaestor_actors.client.service_location import ServiceLocation
@@ -22,6 +23,7 @@ __all__ = [
     "ClientError",
     "DiscoveryTimeoutError",
     "NoLocationError",
+    "NotReadyError",
     "ServiceDiscovery",
     "ServiceLocation",
     "balanced_channel",

@@ -5,6 +5,7 @@ It opens channels. Its callers close them, because closing an asyncio channel ne
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
@@ -51,7 +52,9 @@ class Connections(Generic[L, C]):
         self._lock = threading.RLock()
         self._current: dict[L, PooledChannel[L, C]] = {}
         self._retired: list[PooledChannel[L, C]] = []
-        self._is_closed = False
+        self._idle_at = -math.inf
+        """No channel has been idle for too long before this time."""
+        self.is_closed = False
 
     def take(self, location: L) -> PooledChannel[L, C]:
         """Return a connection for one call. The caller must give it back.
@@ -60,7 +63,7 @@ class Connections(Generic[L, C]):
             ValueError: The pool is closed; the message is that of a closed gRPC channel.
         """
         with self._lock:
-            if self._is_closed:
+            if self.is_closed:
                 raise ValueError("Cannot invoke RPC on closed channel!")
             connection = self._current.get(location)
             if connection is None:
@@ -68,25 +71,6 @@ class Connections(Generic[L, C]):
                 self._current[location] = connection
             connection.calls += 1
             return connection
-
-    def take_open(self, location: L) -> PooledChannel[L, C] | None:
-        """Return the open connection to a location for one call, like `take`; None: there is none."""
-        with self._lock:
-            connection = self._current.get(location)
-            if connection is not None:
-                connection.calls += 1
-            return connection
-
-    def put(self, location: L, channel: C, now: float) -> bool:
-        """Use an open channel from now on; return False if the pool is closed, and the caller has to close it."""
-        with self._lock:
-            if self._is_closed:
-                return False
-            former = self._current.get(location)
-            if former is not None:
-                self.retire(former)
-            self._current[location] = PooledChannel(location, channel, idle_since=now)
-            return True
 
     def give_back(self, connection: PooledChannel[L, C], now: float) -> None:
         """Release the connection of a call that has ended."""
@@ -97,7 +81,7 @@ class Connections(Generic[L, C]):
     def retire(self, connection: PooledChannel[L, C]) -> None:
         """Start no more calls on a connection that failed; its running calls go on."""
         with self._lock:
-            if connection.is_retired or self._is_closed:
+            if connection.is_retired or self.is_closed:
                 return
             connection.is_retired = True
             self._current.pop(connection.location)
@@ -105,10 +89,14 @@ class Connections(Generic[L, C]):
 
     def take_unused(self, now: float) -> list[C]:
         """Remove and return the channels to close: those without calls that have failed or were idle for too long."""
+        if now < self._idle_at and not self._retired:
+            return []
         with self._lock:
             idle = [one for one in self._current.values() if not one.calls and now - one.idle_since > self._idle_s]
             for connection in idle:
                 self._current.pop(connection.location)
+            oldest = min((one.idle_since for one in self._current.values() if not one.calls), default=now)
+            self._idle_at = oldest + self._idle_s
             ended = [one for one in self._retired if not one.calls]
             for connection in ended:
                 self._retired.remove(connection)
@@ -117,7 +105,7 @@ class Connections(Generic[L, C]):
     def take_all(self) -> list[C]:
         """Remove and return all channels, and close the pool."""
         with self._lock:
-            self._is_closed = True
+            self.is_closed = True
             channels = [connection.channel for connection in (*self._current.values(), *self._retired)]
             self._current.clear()
             self._retired.clear()

@@ -6,22 +6,24 @@ A generated stub over a balanced channel raises these errors, so they have a sta
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any
+from types import TracebackType
+from typing import Any, NoReturn
 
 import grpc
 
 
-class ClientError(grpc.aio.AioRpcError):
+class ClientError(grpc.aio.AioRpcError, grpc.Call, grpc.Future):  # type: ignore[misc,type-arg] # the stubs differ
     """The base class of this package's errors.
 
     It derives from `grpc.aio.AioRpcError`, which asynchronous callers catch. Synchronous callers catch its base,
-    `grpc.RpcError`.
+    `grpc.RpcError`. Like gRPC's own errors, it is also the call that has ended, which interceptors rely on.
     """
 
     def __init__(self, code: grpc.StatusCode, sentence: str, *facts: Any) -> None:
         """Take the status of the failed call, and the arguments of the derived class for pickling."""
-        super().__init__(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details=sentence)
+        super().__init__(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details=sentence, debug_error_string=sentence)
         self._sentence = sentence
         self._facts = facts
 
@@ -31,6 +33,74 @@ class ClientError(grpc.aio.AioRpcError):
     def __reduce__(self) -> tuple[type[ClientError], tuple[Any, ...]]:
         """Pickle the arguments, not the text."""
         return type(self), self._facts
+
+    def __iter__(self) -> Iterator[Any]:
+        """Return the call as a stream, which fails at its first message."""
+        return self
+
+    def __next__(self) -> NoReturn:
+        raise self
+
+    def result(self, timeout: float | None = None) -> NoReturn:  # noqa: ARG002 - gRPC's signature, as below
+        """Raise this error."""
+        raise self
+
+    def exception(self, timeout: float | None = None) -> Exception:  # noqa: ARG002
+        """Return this error."""
+        return self
+
+    def traceback(self, timeout: float | None = None) -> TracebackType | None:  # noqa: ARG002
+        """Return where this error was raised."""
+        return self.__traceback__
+
+    def add_done_callback(self, fn: Callable[[Any], None]) -> None:
+        """Call a function with this call at once."""
+        fn(self)
+
+    def add_callback(self, callback: Callable[[], None]) -> bool:  # noqa: ARG002
+        """Return False: the call has ended."""
+        return False
+
+    def done(self) -> bool:
+        """Return True: the call has ended."""
+        return True
+
+    def running(self) -> bool:
+        """Return False: the call has ended."""
+        return False
+
+    is_active = cancel = cancelled = running
+
+    def time_remaining(self) -> Any:
+        """Return None, as for a call without a deadline."""
+        return None
+
+
+class CallCancelledError(ClientError):
+    """The caller has cancelled a call, or closed its channel, while it waited for a location."""
+
+    def __init__(self, reason: str) -> None:
+        """Take the details of the status CANCELLED."""
+        super().__init__(grpc.StatusCode.CANCELLED, reason, reason)
+
+    def result(self, timeout: float | None = None) -> NoReturn:  # noqa: ARG002 - gRPC's signature, as below
+        """Raise `grpc.FutureCancelledError`, as gRPC's own cancelled calls do."""
+        raise grpc.FutureCancelledError
+
+    exception = traceback = result
+
+    def cancelled(self) -> bool:
+        """Return True."""
+        return True
+
+
+class NotReadyError(ClientError):
+    """A call with `wait_for_ready` has reached no location in time. The status code is DEADLINE_EXCEEDED."""
+
+    def __init__(self, reason: str) -> None:
+        """Take what the call has last waited for."""
+        sentence = f"the deadline passed before a location was ready: {reason}"
+        super().__init__(grpc.StatusCode.DEADLINE_EXCEEDED, sentence, reason)
 
 
 class NoLocationError(ClientError):

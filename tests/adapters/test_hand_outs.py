@@ -13,6 +13,8 @@ from support.running_balancer import RunningBalancer
 from support.waiting import wait_until
 
 from quaestor_actors.adapters.balancing.hand_outs import HandOutExchange
+from quaestor_actors.core.balancing.ejection import Calls
+from quaestor_actors.core.balancing.traffic import ClientReport
 from quaestor_actors.core.location import Location, Registration
 
 DEADLINE_S = 10
@@ -52,6 +54,21 @@ async def tell_all(directory: Path) -> None:
 
 def test__hand_outs__are_sent_unchanged_to_all_others(tmp_path: Path) -> None:
     asyncio.run(tell_all(tmp_path))
+
+
+def test__report_of_a_client__reaches_the_others_in_parts_that_do_not_replace_each_other(tmp_path: Path) -> None:
+    calls = {location(port): Calls(port, 1) for port in range(1, 151)}
+    running = {location(200, use_tls=True): 3}
+
+    async def pass_on() -> None:
+        async with frontends(tmp_path, 2) as (first, second):
+            first.exchange.pass_on(ClientReport("c", ("", "Wörker"), calls, running, has_caller_errors=True))
+            one, two = await second.next(), await second.next()
+        assert (one.client != two.client, two.has_caller_errors) == (True, True)
+        assert {each: found for each, found in (one.calls | two.calls).items() if found.ended} == calls
+        assert {each: count for each, count in (one.running | two.running).items() if count} == running
+
+    asyncio.run(pass_on())
 
 
 async def tell_many(directory: Path) -> None:

@@ -12,7 +12,7 @@ import sys
 from support.grpc_servers import registration
 from support.running_balancer import RunningBalancer
 
-from quaestor_actors.core.spec import XdsSpec
+from quaestor_actors.core.spec import ServiceSpec, XdsSpec
 
 
 def main() -> None:
@@ -20,6 +20,7 @@ def main() -> None:
     spec = json.loads(sys.argv[1])
     if "xds" in spec:
         spec["xds"] = XdsSpec(port=spec["xds"])
+    spec["services"] = (ServiceSpec(name="Worker", **spec.pop("service", {})),)
     running = RunningBalancer(**spec)
     _say(running.port)
     for line in sys.stdin:
@@ -27,7 +28,7 @@ def main() -> None:
         if request is not None:
             registered = [registration(port, incarnation=incarnation) for port, incarnation in request]
             running.register(*registered)
-            running.expect_offered(*registered)
+            running.expect_usable(*registered)
         _say(running.balancer.status().requests_answered)
     running.close()
 

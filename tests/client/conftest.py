@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import signal
@@ -18,12 +19,20 @@ import grpc
 import pytest
 from support.grpc_servers import SampleWorker, TinyServer, load_response, reserved_port
 
+from quaestor_actors import client
+from quaestor_actors.client import aio
+
+DEADLINE_S = 20.0
+
 
 class EchoServer(TinyServer):
     """A worker whose answers begin with its port. It can refuse or block requests."""
 
-    def __init__(self, port: int = 0, **arguments: Any) -> None:
-        super().__init__(port, report_load=lambda: load_response(capacity=8), **arguments)
+    def __init__(self, port: int = 0, *, is_stock: bool = False, **arguments: Any) -> None:
+        super().__init__(port, report_load=None if is_stock else self._report_load, **arguments)
+        self.foreign_requests = 0
+        """The running requests in its load reports."""
+        self.fails_with: grpc.StatusCode | None = None
         self.requests: list[bytes] = []
         self.traces: list[str | None] = []
         """The header `traceparent` of each request."""
@@ -42,6 +51,9 @@ class EchoServer(TinyServer):
         }
         self._server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("Echo", kinds),))
 
+    def _report_load(self) -> Any:
+        return load_response(capacity=8, current=self.foreign_requests)
+
     def answer(self, text: str) -> bytes:
         """Return the answer of this server."""
         return f"{self.port}:{text}".encode()
@@ -52,6 +64,8 @@ class EchoServer(TinyServer):
         self.is_called.set()
         if self.refuses:
             context.abort(grpc.StatusCode.UNAVAILABLE, "refused")
+        if self.fails_with is not None:
+            context.abort(self.fails_with, "broken")
         if request == b"fault":
             context.abort(grpc.StatusCode.FAILED_PRECONDITION, "faulty")
         if request == b"hold":
@@ -65,6 +79,9 @@ class EchoServer(TinyServer):
         return self._take(request, context)
 
     def _unary_stream(self, request: bytes, context: grpc.ServicerContext) -> Iterator[bytes]:
+        if request == b"greet":
+            context.send_initial_metadata((("greeting", "hello"),))
+            self.held.result(30)
         # Set only when the request is really blocked: one that was cancelled earlier would not start to wait.
         yield self.answer("") if request == b"hold" else self._take(request, context)
         if request == b"hold":
@@ -196,12 +213,84 @@ def make_field() -> Iterator[MakeField]:
     """Yield a function that starts a number of workers and balancers."""
     with ExitStack() as stack:
 
-        def make(*, workers: int = 2, balancers: int = 1) -> Field:
+        def make(*, workers: int = 2, balancers: int = 1, is_stock: bool = False, **service: Any) -> Field:
             field = Field(stack)
             for _ in range(workers):
-                field.start_worker()
+                field.start_worker(is_stock=is_stock)
             for _ in range(balancers):
-                field.start_balancer()
+                field.start_balancer(service=service)
             return field
+
+        yield make
+
+
+class Client:
+    """A balanced channel of either kind, whose calls any thread can start and wait for."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop | None, addresses: list[str], **arguments: Any) -> None:
+        self._loop = loop
+        package: Any = client if loop is None else aio
+
+        def connect() -> tuple[Any, Any]:
+            balancers = package.Balancers(addresses, timeout_s=arguments.pop("timeout_s", DEADLINE_S))
+            return balancers, package.balanced_channel("Worker", balancers, **arguments)
+
+        async def connect_on_loop() -> tuple[Any, Any]:
+            return connect()
+
+        self.balancers, self.channel = connect() if loop is None else self._run(connect_on_loop()).result()
+        self._method = self.channel.unary_unary("/Echo/UnaryUnary")
+
+    def call(self, request: bytes = b"a", **options: Any) -> int:
+        """Return the port of the server that has answered."""
+        options = {"timeout": DEADLINE_S, **options}
+        answer = self._method(request, **options) if self._loop is None else self.start(request, **options).result()
+        return int(answer.partition(b":")[0])
+
+    def try_call(self, **options: Any) -> int | None:
+        """Return the same; None: the call has failed."""
+        try:
+            return self.call(**options)
+        except grpc.RpcError:
+            return None
+
+    def start(self, request: bytes, **options: Any) -> Any:
+        """Return a future of the response."""
+        options = {"timeout": DEADLINE_S, **options}
+
+        async def call() -> Any:
+            return await self._method(request, **options)
+
+        return self._method.future(request, **options) if self._loop is None else self._run(call())
+
+    def close(self) -> None:
+        """Close the channel, then the balancers."""
+        for each in (self.channel, self.balancers):
+            if self._loop is None:
+                each.close()
+            else:
+                self._run(each.close()).result()
+
+    def _run(self, coroutine: Any) -> Future[Any]:
+        return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
+
+
+@pytest.fixture(params=["sync", pytest.param("aio", marks=pytest.mark.long)])
+def connect(request: pytest.FixtureRequest) -> Iterator[Callable[..., Client]]:
+    """Yield a function that makes clients of the service `Worker`."""
+    with ExitStack() as stack:
+        loop = None
+        if request.param == "aio":
+            loop = asyncio.new_event_loop()
+            thread = threading.Thread(target=loop.run_forever)
+            thread.start()
+            stack.callback(loop.close)
+            stack.callback(thread.join)
+            stack.callback(loop.call_soon_threadsafe, loop.stop)
+
+        def make(addresses: list[str], **arguments: Any) -> Client:
+            made = Client(loop, addresses, **arguments)
+            stack.callback(made.close)
+            return made
 
         yield make

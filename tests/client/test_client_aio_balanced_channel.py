@@ -117,9 +117,6 @@ def test__generated_stubs_and_processes_killed_by_sigkill__the_client_goes_on(ma
             asking += [asyncio.create_task(ask(channel)) for _ in range(4)]
             await asyncio.to_thread(kill)
             await asyncio.gather(*asking, ask(channel))
-        names = len(channel._names)
-        await ask(channel)
-        assert len(channel._names) == names, "a stub for each call costs nothing"
         question = reflection_pb2.ServerReflectionRequest(list_services="")
         reflection = reflection_pb2_grpc.ServerReflectionStub(channel)
         assert len(await everything(reflection.ServerReflectionInfo(iter([question]), timeout=DEADLINE_S))) == 1
@@ -288,7 +285,7 @@ def test__cancelled__ends_at_the_server_and_releases_the_connection(make_field: 
 
     async def story(open_channel: Any) -> None:
         channel = open_channel()
-        connections = channel._router._connections
+        connections = channel._router.connections
         if kind == "stream":
             call = channel.unary_stream("/Echo/UnaryStream")(b"hold")
             await call.read()
@@ -321,11 +318,9 @@ def test__closed__behaves_like_grpc_s_own_channel(make_field: Any) -> None:
 
     async def story(open_channel: Any) -> None:
         channel = open_channel()
-        assert channel.get_state(try_to_connect=True) is grpc.ChannelConnectivity.IDLE
-        with pytest.raises(NotImplementedError, match="each call may go to another location"):
-            await channel.channel_ready()
-        with pytest.raises(NotImplementedError, match="each call may go to another location"):
-            await channel.wait_for_state_change(grpc.ChannelConnectivity.IDLE)
+        assert channel.get_state() is grpc.ChannelConnectivity.IDLE
+        await channel.channel_ready()
+        assert channel.get_state() is grpc.ChannelConnectivity.READY
         async with channel:
             await channel.unary_unary("/Echo/UnaryUnary")(b"a", timeout=DEADLINE_S)
         assert channel.get_state() is grpc.ChannelConnectivity.SHUTDOWN

@@ -37,7 +37,7 @@ def open_channel() -> Iterator[Open]:
 
 
 def connections_of(channel: Any) -> Any:
-    return channel._router._connections
+    return channel._router.connections
 
 
 def ports_of_connections(channel: Any) -> set[int]:
@@ -164,18 +164,12 @@ def test__call_that_must_not_be_retried__is_tried_once(make_field: Any, open_cha
         worker.refuses = True
     channel = open_channel(field.addresses)
     once = open_channel(field.addresses, max_tries=1)
-
-    def settled_stream() -> Any:
-        stream = channel.unary_stream("/Echo/UnaryStream")(b"a", timeout=DEADLINE_S)
-        assert stream.code() is grpc.StatusCode.UNAVAILABLE
-        return list(stream)
-
     calls: list[Callable[[], Any]] = [
         lambda: channel.stream_unary("/Echo/StreamUnary")(iter([b"a"]), timeout=DEADLINE_S),
         lambda: list(channel.stream_stream("/Echo/StreamStream")(iter([b"a"]), timeout=DEADLINE_S)),
         lambda: channel.unary_unary("/Echo/UnaryUnary").future(b"a", timeout=DEADLINE_S).result(),
         lambda: once.unary_unary("/Echo/UnaryUnary")(b"a", timeout=DEADLINE_S),
-        settled_stream,
+        lambda: list(once.unary_stream("/Echo/UnaryStream")(b"a", timeout=DEADLINE_S)),
     ]
     for tries, call in enumerate(calls, start=1):
         with pytest.raises(grpc.RpcError, match="refused"):
@@ -301,23 +295,36 @@ def test__closed__behaves_like_grpc_s_own_channel(make_field: Any, open_channel:
         unary(b"a", timeout=DEADLINE_S)
 
 
-def test__connectivity__is_not_supported(make_field: Any, open_channel: Open) -> None:
-    channel = open_channel(make_field(workers=0).addresses)
-    with pytest.raises(NotImplementedError, match="each call may go to another location"):
-        channel.subscribe(print)
-    channel.unsubscribe(print)
+def test__connectivity__is_ready_when_a_call_would_have_a_location(make_field: Any, open_channel: Open) -> None:
+    field = make_field(workers=0)
+    channel, states = open_channel(field.addresses), []
+    channel.subscribe(states.append)
+    ready = grpc.channel_ready_future(channel)
+    wait_until(lambda: grpc.ChannelConnectivity.TRANSIENT_FAILURE in states, what="the empty answer")
+    assert not ready.done()
+    field.start_worker()
+    field.offer()
+    ready.result(DEADLINE_S)
+    wait_until(lambda: states[-1] is grpc.ChannelConnectivity.READY, what="the subscriber to hear of it")
+
+
+def test__no_tries__is_refused(open_channel: Open) -> None:
     with pytest.raises(ValueError, match="max_tries"):
         open_channel(["127.0.0.1:1"], max_tries=0)
 
 
-def test__cancelled_before_the_first_message__is_not_retried(make_field: Any, open_channel: Open) -> None:
-    field = make_field(workers=2)
-    for worker in field.workers:
-        worker.refuses = True
-    stream = open_channel(field.addresses).unary_stream("/Echo/UnaryStream")(b"a", timeout=DEADLINE_S)
+def test__cancelled_while_it_waits_for_a_location__reaches_no_server(make_field: Any, open_channel: Open) -> None:
+    field = make_field(workers=0)
+    method = open_channel(field.addresses).unary_stream("/Echo/UnaryStream")
+    stream = method(b"cancelled", timeout=DEADLINE_S, wait_for_ready=True)
     assert stream.is_active()
     assert 0 < stream.time_remaining() <= DEADLINE_S
-    stream.cancel()
-    with pytest.raises(grpc.RpcError):
+    assert stream.cancel()
+    with pytest.raises(grpc.RpcError) as caught:
         next(stream)
-    assert sum(len(worker.requests) for worker in field.workers) <= 1
+    assert (caught.value.code(), stream.cancelled(), stream.done()) == (grpc.StatusCode.CANCELLED, True, True)
+    worker = field.start_worker()
+    field.offer()
+    list(method(b"next", timeout=DEADLINE_S, wait_for_ready=True))
+    wait_until(lambda: all(each.name != "retry" for each in threading.enumerate()), what="the cancelled call to end")
+    assert worker.requests == [b"next"]

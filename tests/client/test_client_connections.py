@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from quaestor_actors.client.balanced_channel import Preference
 from quaestor_actors.client.connections import Connections
+from quaestor_actors.client.routing import Preference
 from quaestor_actors.client.service_location import ServiceLocation
 
 ONE, TWO = (ServiceLocation("Worker", "a", port) for port in (1, 2))

@@ -8,7 +8,7 @@ import pickle
 import grpc
 import pytest
 
-from quaestor_actors.client.balancers import LONGEST_PAUSE_S, Question, Rotation, checked_addresses
+from quaestor_actors.client.balancers import checked_addresses
 from quaestor_actors.client.errors import (
     BalancerFailure,
     BalancersUnavailableError,
@@ -16,6 +16,7 @@ from quaestor_actors.client.errors import (
     DiscoveryTimeoutError,
     NoLocationError,
 )
+from quaestor_actors.client.rotation import LONGEST_PAUSE_S, Question, Rotation
 
 
 def failed_call(code: grpc.StatusCode) -> grpc.aio.AioRpcError:

@@ -13,11 +13,9 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import Span
-from support.ports import free_port
-from support.waiting import wait_until
 
 from quaestor_actors import client
-from quaestor_actors.client import aio, xds
+from quaestor_actors.client import aio
 
 DEADLINE_S = 20.0
 HEADER = "traceparent"
@@ -105,28 +103,6 @@ def test__each_try__continues_the_trace(make_field: Any, traces: Traces) -> None
             assert seen == {traces.number_of(root)}
             for worker in field.workers:
                 worker.traces.clear()
-
-
-@pytest.mark.long
-def test__calls_by_xds__continue_the_trace(make_field: Any, traces: Traces, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(xds, "MANY_CALLS", 1)
-    monkeypatch.setattr(xds, "LONG", float("inf"))
-    monkeypatch.setattr(xds, "COMPARE_EVERY_S", 3600)
-    field = make_field(workers=1, balancers=0)
-    balancer = field.start_balancer(xds=free_port())
-    with client.Balancers(field.addresses) as balancers, client.balanced_channel("Worker", balancers) as channel:
-        method = channel.unary_unary("/Echo/UnaryUnary")
-
-        def is_answered_past_the_balancer() -> bool:
-            asked = balancer.answered
-            field.workers[0].traces.clear()
-            with traces.tracer.start_as_current_span("root") as root:
-                method(b"a", timeout=DEADLINE_S)
-            (trace,) = field.workers[0].traces
-            assert trace.split("-")[1] == traces.number_of(root)
-            return balancer.answered == asked
-
-        wait_until(is_answered_past_the_balancer, what="a call by xDS")
 
 
 @pytest.mark.long

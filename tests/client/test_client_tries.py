@@ -13,8 +13,8 @@ from support.grpc_servers import TinyServer
 from support.waiting import wait_until
 
 from quaestor_actors.client import Balancers, NoLocationError, ServiceLocation, balanced_channel
-from quaestor_actors.client.balanced_channel import Preference
 from quaestor_actors.client.balancers import first_choice
+from quaestor_actors.client.routing import Preference
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, DiscoverServicesResponse
 
 TIMEOUT_S = 20.0

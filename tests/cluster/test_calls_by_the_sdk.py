@@ -1,4 +1,4 @@
-"""Short calls of a balanced channel, which go by xDS: none is lost, whatever happens to members and balancer."""
+"""Short calls of a balanced channel, which ask no balancer: none is lost, whatever happens to members and balancer."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from support.cluster import Cluster
 from support.steady_calls import SERVICE, configure
 from support.waiting import wait_until
 
-from quaestor_actors.client import Balancers, balanced_channel, xds
+from quaestor_actors.client import Balancers, balanced_channel, routing
 
 THREADS = 4
 TIMEOUT_S = 10.0
 
 
 @contextmanager
-def calls_by_xds(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[grpc.RpcError]]:
+def short_calls(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[grpc.RpcError]]:
     """Call without pause until the block ends, and yield the failures."""
     # On a busy machine, the time of a question to the balancer says little.
-    monkeypatch.setattr(xds, "LONG", float("inf"))
+    monkeypatch.setattr(routing, "LONG", float("inf"))
     failures: list[grpc.RpcError] = []
     is_over = threading.Event()
     with (
@@ -44,9 +44,11 @@ def calls_by_xds(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[
                     failures.append(error)
 
         calling = [threads.submit(call_without_pause) for _ in range(THREADS)]
-        connections: Any = channel
+        choice = balancers.watches.find(SERVICE).choice
         try:
-            wait_until(lambda: xds.BY_XDS in connections._router._connections._current, what="a channel by xDS")
+            wait_until(
+                lambda: choice.listed and not choice.needs_balancer(is_short=True, may_skip=True), what="many calls"
+            )
             yield failures
         finally:
             is_over.set()
@@ -60,7 +62,7 @@ def test__members_restart_while_no_balancer_answers__no_call_is_lost(
 ) -> None:
     configure(cluster)
     cluster.launch()
-    with calls_by_xds(cluster, monkeypatch) as failures:
+    with short_calls(cluster, monkeypatch) as failures:
         for _ in range(3):
             os.kill(cluster.actor_pid("balancer"), signal.SIGKILL)
             assert cluster.run("restart", f"{SERVICE}/1").returncode == 0
@@ -71,7 +73,7 @@ def test__members_restart_while_no_balancer_answers__no_call_is_lost(
 def test__members_are_killed_and_scaled__no_call_is_lost(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     configure(cluster)
     cluster.launch()
-    with calls_by_xds(cluster, monkeypatch) as failures:
+    with short_calls(cluster, monkeypatch) as failures:
         os.kill(cluster.member(f"{SERVICE}/1")["pid"], signal.SIGKILL)
         for count in ("6", "1"):
             assert cluster.run("scale", SERVICE, count).returncode == 0

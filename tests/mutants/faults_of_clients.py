@@ -11,30 +11,30 @@ _BALANCERS = ("tests/client/test_client_balancers.py",)
 FAULTS_OF_CLIENTS = (
     Fault(
         name="client: a retry goes to the location that failed",
-        file="client/balanced_channel.py",
-        old="self._balancers.pick(self._service, avoid=avoided,",
-        new="self._balancers.pick(self._service, avoid=(),",
+        file="client/routing.py",
+        old="Ask(ejected | avoided, timeout_s)",
+        new="Ask(ejected, timeout_s)",
         tests=_CALLS,
     ),
     Fault(
         name="client: each try has the whole timeout of the call",
         file="client/balanced_channel.py",
-        old="with_call(request, timeout=remaining_s, **call_options)",
-        new="with_call(request, timeout=timeout, **call_options)",
+        old="with_call(request, timeout=attempts.remaining_s(attempt.began_at),",
+        new='with_call(request, timeout=named.get("timeout"),',
         tests=_CALLS,
     ),
     Fault(
         name="client: a call with a stream of requests is retried",
         file="client/balanced_channel.py",
-        old="lambda channel: channel.stream_unary(method, *serializers, **more), max_tries=1\n",
-        new="lambda channel: channel.stream_unary(method, *serializers, **more), max_tries=self._max_tries\n",
+        old='"stream_unary", method, serializers, more), max_tries=None)',
+        new='"stream_unary", method, serializers, more), max_tries=self._max_tries)',
         tests=_CALLS,
     ),
     Fault(
         name="client: a call is retried after any failure",
-        file="client/balanced_channel.py",
-        old="return code is grpc.StatusCode.UNAVAILABLE and self._left > 0",
-        new="return self._left > 0",
+        file="client/routing.py",
+        old="if code is not grpc.StatusCode.UNAVAILABLE or not self._can_repeat:",
+        new="if not self._can_repeat:",
         tests=_CALLS,
     ),
     Fault(
@@ -53,7 +53,7 @@ FAULTS_OF_CLIENTS = (
     ),
     Fault(
         name="client: the failure of an earlier location drops the preferred one",
-        file="client/balanced_channel.py",
+        file="client/routing.py",
         old="        if chosen is not None and chosen[0] == location:\n",
         new="        if chosen is not None:\n",
         tests=_CHOICE,
@@ -67,7 +67,7 @@ FAULTS_OF_CLIENTS = (
     ),
     Fault(
         name="client: the pause of a recovered balancer does not start again at its minimum",
-        file="client/balancers.py",
+        file="client/rotation.py",
         old="            self._failures[number] = 0\n            self._paused_until",
         new="            self._paused_until",
         tests=("tests/client/test_client_rotation.py",),

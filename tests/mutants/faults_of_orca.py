@@ -5,7 +5,6 @@ from __future__ import annotations
 from mutants.planting import Fault
 
 _REPORTS = ("tests/worker/test_orca.py",)
-_CALLS = ("tests/client/test_client_by_xds.py",)
 
 FAULTS_OF_ORCA = (
     Fault(
@@ -44,31 +43,38 @@ FAULTS_OF_ORCA = (
         tests=_REPORTS,
     ),
     Fault(
-        name="sdk by xds: gRPC repeats calls that must not run twice",
-        file="client/xds.py",
-        old='("grpc.enable_retries", 0)',
-        new='("grpc.enable_retries", 1)',
-        tests=_CALLS,
+        name="balancing: long calls skip the balancer although other hosts call, too",
+        file="client/choice.py",
+        old="is_explained and self._host_started >= OWN_PART * self._service_started",
+        new="is_explained",
+        tests=("tests/client/test_client_choice.py",),
     ),
     Fault(
-        name="sdk by xds: long calls do not ask for the least loaded member",
-        file="client/xds.py",
-        old="LONG = 10\n",
-        new="LONG = 10_000\n",
-        tests=_CALLS,
+        name="balancing: the calls of other processes do not count",
+        file="client/choice.py",
+        old="0 if member.row is None else self._host_calls.count_others(member.row)",
+        new="0",
+        tests=("tests/client/test_client_members.py",),
     ),
     Fault(
-        name="sdk by xds: a service without members costs a try more",
-        file="client/balanced_channel.py",
-        old="            del self.failed[BY_XDS]\n        else:\n            self._left -= 1",
-        new="            del self.failed[BY_XDS]\n        self._left -= 1",
-        tests=_CALLS,
+        name="balancing: errors of the caller eject a member",
+        file="client/routing.py",
+        old="else code in SERVER_ERRORS",
+        new="else code is not grpc.StatusCode.OK",
+        tests=("tests/client/test_client_members.py",),
     ),
     Fault(
-        name="sdk by xds: calls fail while no balancer answers",
-        file="client/balanced_channel.py",
-        old="if (by_xds := self._connections.take_open(BY_XDS)) is None:",
-        new="if (by_xds := None) is None:",
-        tests=_CALLS,
+        name="balancing: a hung balancer takes the whole time of a call",
+        file="client/routing.py",
+        old="DISCOVERY_PART = 0.25",
+        new="DISCOVERY_PART = 1.0",
+        tests=("tests/client/test_client_outages.py",),
+    ),
+    Fault(
+        name="balancing: members that fail alike are ejected",
+        file="core/balancing/ejection.py",
+        old="siblings = compared = self._pool.minus(run.pool_before).minus(run.own)",
+        new="siblings = compared = Calls(self._pool.ended, 0)",
+        tests=("tests/core/test_ejection.py",),
     ),
 )

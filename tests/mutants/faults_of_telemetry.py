@@ -62,8 +62,8 @@ FAULTS_OF_TELEMETRY = (
     Fault(
         name="traces: a stream of responses begins a trace of its own",
         file="client/balanced_channel.py",
-        old='call_options["metadata"] = with_trace(call_options["metadata"])',
-        new="",
+        old='options["metadata"] = with_trace(options["metadata"])',
+        new="pass",
         tests=_CALLS,
     ),
     Fault(

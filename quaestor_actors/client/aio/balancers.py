@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import random
 import time
+import weakref
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from functools import partial
 from types import TracebackType
@@ -12,9 +14,11 @@ from typing import Any, Self
 
 import grpc
 
-from quaestor_actors.client.balancers import Question, Rotation, checked_addresses, first_choice
+from quaestor_actors.client.balancers import checked_addresses, first_choice
 from quaestor_actors.client.connections import CHANNEL_OPTIONS, Connections
+from quaestor_actors.client.rotation import Question, Rotation
 from quaestor_actors.client.service_location import ServiceLocation, locations_of
+from quaestor_actors.client.service_watch import ServiceWatches
 from quaestor_actors.client.xds import XdsTarget, xds_target
 from quaestor_actors.rpc.service_discovery_pb2 import (
     DiscoverServicesRequest,
@@ -47,6 +51,11 @@ class Balancers:
         self._has_tls = credentials is not None
         first = random.randrange(len(self._addresses))  # noqa: S311 - spreads load, keeps no secret
         self._rotation = Rotation(len(self._addresses), first=first)
+        self.watches = ServiceWatches(
+            self._addresses, credentials=credentials, timeout_s=timeout_s, scope=scope, rotation=self._rotation
+        )
+        """For the channels of these balancers."""
+        weakref.finalize(self, self.watches.close)
 
         def connect(address: str) -> tuple[grpc.aio.Channel, Any]:
             if credentials is None:
@@ -98,6 +107,7 @@ class Balancers:
 
     async def close(self) -> None:
         """Close the connections; open requests fail."""
+        await asyncio.to_thread(self.watches.close)
         for channel, _ in self._connections.take_all():
             await channel.close()
 

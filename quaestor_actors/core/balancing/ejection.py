@@ -133,7 +133,7 @@ class Ejection:
     """The time of the first ejection in a row."""
     own: Calls
     siblings: Calls
-    """The calls that were compared at the last ejection."""
+    """The calls that were compared in these ejections."""
 
     @property
     def reason(self) -> str:
@@ -318,7 +318,7 @@ class Ejections(Generic[K]):
             del self._runs[key]
         elif run.own.failed >= FEW_FAILURES and fails_clearly_more(run.own, compared, evidence=run.evidence):
             del self._runs[key]
-            self._eject(key, Ejection(since=now, own=run.own, siblings=siblings), FIRST_DELAY_S, now)
+            self._eject(key, Ejection(since=now, own=run.own, siblings=siblings), siblings, FIRST_DELAY_S, now)
         elif may_end and (not _is_higher(run.own, siblings) or run.own.ended >= LONGEST_RUN_CALLS):
             del self._runs[key]
 
@@ -327,8 +327,9 @@ class Ejections(Generic[K]):
         own = restriction.own or _NONE
         siblings = self._pool.minus(restriction.pool_before).plus(restriction.earlier_siblings)
         if fails_clearly_more(own, siblings, evidence=PROBATION_EVIDENCE):
-            ejection = Ejection(since=restriction.ejection.since, own=own, siblings=siblings)
-            self._eject(key, ejection, min(2 * restriction.delay_s, LONGEST_DELAY_S), now)
+            last = restriction.ejection
+            ejection = Ejection(since=last.since, own=last.own.plus(own), siblings=last.siblings.plus(siblings))
+            self._eject(key, ejection, siblings, min(2 * restriction.delay_s, LONGEST_DELAY_S), now)
             return
         if key in self.shares:
             # Its failures before the probation no longer describe it.
@@ -337,13 +338,13 @@ class Ejections(Generic[K]):
             del self._restrictions[key]
         self._set_share(key, self._find_probation_share(own.ended))
 
-    def _eject(self, key: K, ejection: Ejection, delay_s: float, now: float) -> None:
+    def _eject(self, key: K, ejection: Ejection, siblings: Calls, delay_s: float, now: float) -> None:
         self._restrictions[key] = _Restriction(
             ejection=ejection,
             delay_s=delay_s,
             probation_at=now + delay_s,
             pool_before=self._pool,
-            earlier_siblings=ejection.siblings,
+            earlier_siblings=siblings,
         )
         # It gets too few calls to outweigh its earlier successes.
         self._set_recent_calls(key, ejection.own)

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import NamedTuple
 
-from quaestor_actors.core.balancing.ejection import Calls, Ejections, MemberErrors, draw_member
+from quaestor_actors.core.balancing.ejection import HALF_LIFE_S, Calls, Ejections, MemberErrors, draw_member
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.orca import OrcaLoad, find_weights
 from quaestor_actors.core.location import Location, Registration
@@ -326,9 +326,13 @@ class Traffic:
         while self._departed and now >= next(iter(self._departed.values()))[0] + DEPARTED_S:
             del self._departed[next(iter(self._departed))]
         if errors.total.ended:
-            _, before = self._departed.pop(key, (now, Calls()))
-            # Those before it count half, so that the sum describes the last version.
-            self._departed[key] = now, Calls(before.ended // 2, before.failed // 2).plus(errors.recent)
+            at, before = self._departed.pop(key, (now, Calls()))
+            # Earlier departures fade like earlier calls, so that the sum describes the last version.
+            factor = 0.5 ** ((now - at) / HALF_LIFE_S)
+            self._departed[key] = (
+                now,
+                errors.recent.plus(Calls(round(before.ended * factor), round(before.failed * factor))),
+            )
 
 
 def _compute_shares(service: _Service, now: float) -> dict[Location, float]:

@@ -1,0 +1,122 @@
+"""Calls of the asyncio channel that stand for gRPC's own, and have the same interface."""
+
+# ruff: noqa: D102 - the methods are those of gRPC's calls
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Generator
+from typing import Any, NoReturn
+
+import grpc
+
+from quaestor_actors.client.errors import ClientError
+
+
+class ReadAhead(grpc.aio.UnaryStreamCall[Any, Any]):
+    """A call of which the first message, or the end, has already been read."""
+
+    def __init__(self, call: Any, read: list[Any]) -> None:
+        """Take gRPC's call, and the message if there is one."""
+        self._call = call
+        self._read = read
+
+    async def read(self) -> Any:
+        return self._read.pop() if self._read else await self._call.read()
+
+    async def __aiter__(self) -> AsyncIterator[Any]:
+        while (message := await self.read()) is not grpc.aio.EOF:
+            yield message
+
+    def cancel(self) -> bool:
+        return bool(self._call.cancel())
+
+    def cancelled(self) -> bool:
+        return bool(self._call.cancelled())
+
+    def done(self) -> bool:
+        return bool(self._call.done())
+
+    def add_done_callback(self, callback: Callable[[Any], None]) -> None:
+        self._call.add_done_callback(lambda _: callback(self))
+
+    def time_remaining(self) -> float | None:
+        return self._call.time_remaining()  # type: ignore[no-any-return] # calls are Any: gRPC has many kinds
+
+    async def initial_metadata(self) -> grpc.aio.Metadata:
+        return await self._call.initial_metadata()  # type: ignore[no-any-return] # see above
+
+    async def trailing_metadata(self) -> grpc.aio.Metadata:
+        return await self._call.trailing_metadata()  # type: ignore[no-any-return] # see above
+
+    async def code(self) -> grpc.StatusCode:
+        return await self._call.code()  # type: ignore[no-any-return] # see above
+
+    async def details(self) -> str:
+        return await self._call.details()  # type: ignore[no-any-return] # see above
+
+    async def debug_error_string(self) -> str | None:
+        return await self._call.debug_error_string()  # type: ignore[no-any-return] # see above
+
+    async def wait_for_connection(self) -> None:
+        await self._call.wait_for_connection()
+
+
+class FailedCall(
+    grpc.aio.UnaryUnaryCall[Any, Any],
+    grpc.aio.UnaryStreamCall[Any, Any],
+    grpc.aio.StreamUnaryCall[Any, Any],
+    grpc.aio.StreamStreamCall[Any, Any],
+):
+    """A call of any kind that has found no location. Interceptors get it, as they get any other failed call."""
+
+    def __init__(self, error: ClientError) -> None:
+        """Take the reason."""
+        self._error = error
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return self.read().__await__()
+
+    async def __aiter__(self) -> AsyncIterator[Any]:
+        yield await self.read()
+
+    async def read(self) -> Any:
+        raise self._error
+
+    async def write(self, request: Any) -> NoReturn:  # noqa: ARG002 - gRPC's signature
+        raise self._error
+
+    async def wait_for_connection(self) -> NoReturn:
+        raise self._error
+
+    async def done_writing(self) -> None:
+        pass
+
+    def cancel(self) -> bool:
+        return False
+
+    def cancelled(self) -> bool:
+        return False
+
+    def done(self) -> bool:
+        return True
+
+    def add_done_callback(self, callback: Callable[[Any], None]) -> None:
+        callback(self)
+
+    def time_remaining(self) -> float | None:
+        return None
+
+    async def initial_metadata(self) -> grpc.aio.Metadata:
+        return self._error.initial_metadata()
+
+    async def trailing_metadata(self) -> grpc.aio.Metadata:
+        return self._error.trailing_metadata()
+
+    async def code(self) -> grpc.StatusCode:
+        return self._error.code()
+
+    async def details(self) -> str:
+        return str(self._error)
+
+    async def debug_error_string(self) -> str:
+        return str(self._error)

@@ -1,0 +1,275 @@
+"""A call of the synchronous channel that does not block: a future, or a stream of responses.
+
+It stands for gRPC's own call of the present try, and has the same interface.
+"""
+
+from __future__ import annotations
+
+import contextvars
+import logging
+import threading
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from types import TracebackType
+from typing import Any
+
+import grpc
+
+from quaestor_actors.client.errors import CallCancelledError, ClientError
+from quaestor_actors.client.routing import Attempts, Router, Try
+
+log = logging.getLogger(__name__)
+
+Route = Callable[[Callable[[], bool]], Try[grpc.Channel]]
+"""Blocks until the next try has a location. It raises `CallCancelledError` when its argument returns True."""
+
+Start = Callable[[grpc.Channel, float | None], Any]
+"""Starts gRPC's own call on a channel, with a timeout, and returns it."""
+
+
+class Tries:
+    """Starts one try after another, until one of them is the call's result. Thread-safe."""
+
+    def __init__(self, router: Router[grpc.Channel], attempts: Attempts, *, route: Route, start: Start) -> None:
+        """Start the first try. A call that waits for a location does so on another thread.
+
+        Raises:
+            ClientError: There is no location, and the call does not wait for one.
+        """
+        self.attempts = attempts
+        self._router = router
+        self._route = route
+        self._start = start
+        self._context = contextvars.copy_context()
+        self._changed = threading.Condition()
+        self._call: Any = None
+        """gRPC's call, or a `ClientError`; None while a location is searched."""
+        self._is_settled = False
+        """No other try follows: the caller has seen something of this one, or it is the last."""
+        self._has_ended = False
+        self._callbacks: list[Callable[[], None]] = []
+        if attempts.waits_for_ready:
+            self._continue_elsewhere()
+        else:
+            self._begin()
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the last try has ended."""
+        return self._has_ended or (self._is_settled and self._call is not None and bool(self._call.done()))
+
+    def read(self, read: Callable[[Any], Any]) -> Any:
+        """Return something that only a server sends, such as a message. From then on, the call is not retried."""
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._call is not None)
+                call = self._call
+            try:
+                found = read(call)
+            except grpc.RpcError:
+                if self._await_outcome(call):
+                    raise
+                continue
+            with self._changed:
+                if self._call is call and (found or self._is_settled or not call.done()):
+                    self._is_settled = True
+                    return found
+            if self._await_outcome(call):
+                return found
+
+    def await_end(self, timeout_s: float | None = None) -> Any:
+        """Return the last try when it has ended.
+
+        Raises:
+            grpc.FutureTimeoutError: It has not ended within the timeout.
+        """
+        with self._changed:
+            if not self._changed.wait_for(lambda: self._has_ended, timeout_s):
+                raise grpc.FutureTimeoutError
+            return self._call
+
+    def cancel(self) -> bool:
+        """Cancel the call, at whichever try it is; return False if it has ended."""
+        with self._changed:
+            call, self._is_settled = self._call, True
+            if call is None:
+                self._call = CallCancelledError("Locally cancelled by application!")
+        if call is not None:
+            return bool(call.cancel())
+        self._finish()
+        return True
+
+    def add_callback(self, callback: Callable[[], None]) -> bool:
+        """Call a function when the last try ends; return False if it has ended."""
+        with self._changed:
+            if not self._has_ended:
+                self._callbacks.append(callback)
+            return not self._has_ended
+
+    def _await_outcome(self, call: Any) -> bool:
+        """Wait until it is known whether a try that has ended is the last one, and return that."""
+        with self._changed:
+            self._changed.wait_for(lambda: self._has_ended or self._call is not call)
+            return self._call is call
+
+    def _begin(self) -> None:
+        attempt = self._route(lambda: self._is_settled)
+        try:
+            call = self._start(attempt.connection.channel, self.attempts.remaining_s(time.monotonic()))
+        except BaseException:
+            self._router.end(attempt, None)
+            raise
+        with self._changed:
+            is_cancelled = self._is_settled
+            if not is_cancelled:
+                self._call = call
+                self._changed.notify_all()
+        if is_cancelled:
+            call.cancel()
+        call.add_done_callback(lambda _: self._end(attempt, call))
+
+    def _continue_elsewhere(self) -> None:
+        """Begin a try on a new thread, because neither the caller nor gRPC's own thread may wait."""
+        threading.Thread(
+            target=self._context.copy().run, args=(self._begin_or_fail,), name="retry", daemon=True
+        ).start()
+
+    def _begin_or_fail(self) -> None:
+        try:
+            self._begin()
+        except ClientError as error:
+            self._fail(error)
+        except Exception as error:  # noqa: BLE001 - the caller gets it as the call's result
+            is_closed = isinstance(error, ValueError) and "closed" in str(error)
+            failure = CallCancelledError("Channel closed!") if is_closed else _as_failed_call(error)
+            failure.__cause__ = error
+            self._fail(failure)
+
+    def _fail(self, error: ClientError) -> None:
+        with self._changed:
+            if self._call is not None:
+                return
+            self._call = error
+        self._finish()
+
+    def _end(self, attempt: Try[grpc.Channel], call: Any) -> None:
+        code = call.code()
+        self._router.end(attempt, code, self.attempts.pace)
+        with self._changed:
+            if self._call is not call:
+                return
+            location = attempt.connection.location
+            goes_on = not self._is_settled and self.attempts.may_try_again(code, call.details(), location)
+            if goes_on:
+                self._call = None
+                self._changed.notify_all()
+        if goes_on:
+            self._continue_elsewhere()
+        else:
+            self._finish()
+
+    def _finish(self) -> None:
+        with self._changed:
+            self._has_ended = self._is_settled = True
+            callbacks, self._callbacks = self._callbacks, []
+            self._changed.notify_all()
+        for callback in callbacks:
+            try:
+                callback()
+            except Exception:
+                # As in gRPC: the other callbacks have to run.
+                log.exception("a callback of a call has failed")
+
+
+def _as_failed_call(error: Exception) -> ClientError:
+    code = error.code() if isinstance(error, grpc.Call) else grpc.StatusCode.INTERNAL
+    sentence = f"the call could not start: {error!r}"
+    return ClientError(code, sentence, code, sentence)
+
+
+class BalancedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-arg] # generic only in the stubs
+    """The caller's handle. Like gRPC's own, it cancels the call when it is deleted."""
+
+    def __init__(self, tries: Tries) -> None:
+        """Take the running tries, which do not refer to this object."""
+        super().__init__()
+        self._tries = tries
+
+    def __del__(self) -> None:
+        self._tries.cancel()
+
+    def __iter__(self) -> Iterator[Any]:
+        """Return the stream itself."""
+        return self
+
+    def __next__(self) -> Any:
+        """Return the next message."""
+        # In a list, because an empty message is something that a server has sent, too.
+        return self._tries.read(lambda call: [next(call)])[0]
+
+    next = __next__
+
+    def initial_metadata(self) -> Any:
+        """Wait for the initial metadata, and return it."""
+        return self._tries.read(lambda call: call.initial_metadata())
+
+    def trailing_metadata(self) -> Any:
+        """Wait for the end, and return the trailing metadata."""
+        return self._tries.await_end().trailing_metadata()
+
+    def code(self) -> Any:
+        """Wait for the end, and return the status."""
+        return self._tries.await_end().code()
+
+    def details(self) -> Any:
+        """Wait for the end, and return the details of the status."""
+        return self._tries.await_end().details()
+
+    def debug_error_string(self) -> Any:
+        """Wait for the end, and return gRPC's own description of an error."""
+        return self._tries.await_end().debug_error_string()
+
+    def result(self, timeout: float | None = None) -> Any:
+        """Wait for the end, and return the response or raise the error."""
+        return self._tries.await_end(timeout).result()
+
+    def exception(self, timeout: float | None = None) -> Any:
+        """Wait for the end, and return the error; None: there is none."""
+        return self._tries.await_end(timeout).exception()
+
+    def traceback(self, timeout: float | None = None) -> TracebackType | None:
+        """Wait for the end, and return the traceback of the error; None: there is none."""
+        found: TracebackType | None = self._tries.await_end(timeout).traceback()
+        return found
+
+    def cancel(self) -> bool:
+        """Cancel the call; return False if it has ended."""
+        return self._tries.cancel()
+
+    def cancelled(self) -> bool:
+        """Return whether the caller has cancelled the call."""
+        return self._tries.has_ended and bool(self._tries.await_end().cancelled())
+
+    def done(self) -> bool:
+        """Return whether the call has ended."""
+        return self._tries.has_ended
+
+    def running(self) -> bool:
+        """Return whether the call has not ended."""
+        return not self._tries.has_ended
+
+    is_active = running
+
+    def time_remaining(self) -> Any:
+        """Return the seconds until the deadline; None: there is none."""
+        return self._tries.attempts.remaining_s(time.monotonic())
+
+    def add_callback(self, callback: Callable[[], None]) -> bool:
+        """Call a function when the call ends; return False if it has ended."""
+        return self._tries.add_callback(callback)
+
+    def add_done_callback(self, fn: Callable[[Any], None]) -> None:
+        """Call a function with this call when it ends, or at once if it has ended."""
+        if not self._tries.add_callback(partial(fn, self)):
+            fn(self)

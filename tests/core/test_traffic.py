@@ -1,0 +1,130 @@
+"""The balancer's figures of calls, and the shares that follow from them."""
+
+from __future__ import annotations
+
+import math
+
+from quaestor_actors.core.balancing.ejection import Calls
+from quaestor_actors.core.balancing.load import LoadReport
+from quaestor_actors.core.balancing.orca import orca_load_from_wire
+from quaestor_actors.core.balancing.traffic import (
+    ClientReport,
+    LocationEjected,
+    LocationRestored,
+    SharesChanged,
+    Traffic,
+)
+from quaestor_actors.core.location import Location, Registration
+from quaestor_actors.core.spec import ServiceSpec
+
+SERVICE = ("", "Worker")
+ONE, TWO, THREE = (Location(service_name="Worker", host_name="a", port=port) for port in (1, 2, 3))
+
+
+def traffic_of(*locations, **settings):
+    traffic = Traffic(lambda _: ServiceSpec(name="Worker", **settings))
+    for location in locations:
+        follow(traffic, location)
+    return traffic
+
+
+def follow(traffic, location, *, is_usable=True, is_new=False, now=0.0):
+    return traffic.follow(Registration(location=location), is_usable=is_usable, is_new=is_new, now=now)
+
+
+def report(traffic, calls, *, running=None, client="c", has_caller_errors=False, now=0.0):
+    return traffic.take_client_report(ClientReport(client, SERVICE, calls, running or {}, has_caller_errors), now=now)
+
+
+def count(traffic, location, *, started, failed, running=0):
+    load = LoadReport(request_capacity=2, current_requests=running, started_requests=started, failed_requests=failed)
+    return traffic.take_load_report(location, load, now=0.0)
+
+
+def orca(utilization, calls_per_s=0.0):
+    return orca_load_from_wire(application_utilization=0, cpu_utilization=utilization, calls_per_s=calls_per_s)
+
+
+def test__failures_that_clients_report__eject_once_and_successes_restore():
+    traffic = traffic_of(ONE, TWO)
+    effects = report(traffic, {ONE: Calls(20, 20), TWO: Calls(20, 0)})
+    assert [type(each) for each in effects] == [LocationEjected, SharesChanged]
+    assert effects[0].reason == "20 of 20 calls failed, and 0 of 20 on other members"
+    assert (traffic.find_shares(SERVICE), traffic.advance(2.9)) == ({ONE: 0}, [])
+    assert traffic.advance(3.0) == [SharesChanged(service=SERVICE)]
+    assert report(traffic, {ONE: Calls(1, 1)}, now=3.0) == [SharesChanged(service=SERVICE)]
+    traffic.advance(9.0)
+    assert [type(each) for each in report(traffic, {ONE: Calls(5, 0)}, now=9.0)] == [LocationRestored, SharesChanged]
+    assert not traffic.needs_time
+
+
+def test__server_that_counts_its_failures__is_judged_by_them_alone():
+    traffic = traffic_of(ONE)
+    count(traffic, ONE, started=100, failed=50)
+    count(traffic, ONE, started=101, failed=51, running=1)
+    count(traffic, ONE, started=103, failed=51)
+    report(traffic, {ONE: Calls(3, 3)})
+    assert (traffic.describe(ONE).total, traffic.counts_failures(ONE)) == (Calls(3, 1), True)
+    # A successor on the same port counts from 0.
+    count(traffic, ONE, started=1, failed=0)
+    count(traffic, ONE, started=2, failed=0)
+    assert traffic.describe(ONE).total == Calls(4, 1)
+
+
+def test__counts_with_errors_of_callers__eject_under_affinity_only_if_every_call_fails():
+    traffic = traffic_of(ONE, TWO, affinity_key="user")
+    assert report(traffic, {ONE: Calls(100, 90), TWO: Calls(100, 0)}, has_caller_errors=True) == []
+    assert report(traffic, {ONE: Calls(100, 100), TWO: Calls(100, 0)}, has_caller_errors=True)
+
+
+def test__only_usable_member_is_ejected__it_gets_the_calls():
+    traffic = traffic_of(ONE, TWO)
+    report(traffic, {ONE: Calls(20, 20), TWO: Calls(20, 0)})
+    follow(traffic, TWO, is_usable=False)
+    assert traffic.find_shares(SERVICE) == {}
+    follow(traffic, TWO)
+    assert traffic.find_shares(SERVICE) == {ONE: 0}
+
+
+def test__slow_start__grows_in_steps_and_is_relative_to_the_oldest_member():
+    traffic = traffic_of(ONE, slow_start_s=10.0)
+    follow(traffic, TWO, is_new=True, now=100.0)
+    assert traffic.find_shares(SERVICE) == {TWO: 0.1}
+    follow(traffic, THREE, is_new=True, now=103.0)
+    assert traffic.find_shares(SERVICE) == {TWO: 0.4, THREE: 0.1}
+    traffic.forget(Registration(location=ONE), now=103.0)
+    assert traffic.find_shares(SERVICE) == {THREE: 0.25}
+    traffic.advance(112.0)
+    assert (traffic.find_shares(SERVICE), traffic.needs_time) == ({}, False)
+
+
+def test__running_calls_of_clients__fill_a_member_until_the_clients_are_silent():
+    traffic = traffic_of(ONE, request_capacity=3)
+    report(traffic, {}, running={ONE: 5})
+    report(traffic, {}, running={ONE: 2})
+    assert not traffic.is_full(ONE)
+    report(traffic, {}, running={ONE: 1}, client="other", now=2.0)
+    assert traffic.is_full(ONE)
+    traffic.advance(3.0)
+    assert traffic.estimate_load(ONE).current_requests == 1
+
+
+def test__orca__gives_weights_by_speed_or_else_by_headroom():
+    traffic = traffic_of(ONE, TWO, THREE)
+    traffic.take_orca(ONE, orca(0.8, 100))
+    traffic.take_orca(TWO, orca(0.2, 100))
+    assert traffic.find_orca_weight(TWO) > 3 * traffic.find_orca_weight(ONE)
+    assert traffic.find_orca_weight(THREE) is None
+    traffic.take_orca(THREE, orca(math.nan, -1))
+    assert traffic.find_orca_weight(ONE) < traffic.find_orca_weight(TWO) <= traffic.find_orca_weight(THREE)
+    traffic.take_orca(ONE, orca(math.inf))
+    assert traffic.is_full(ONE)
+
+
+def test__members_that_leave__are_forgotten_but_for_their_last_calls():
+    traffic = traffic_of(ONE, TWO)
+    report(traffic, {ONE: Calls(100, 0)}, running={ONE: 1})
+    traffic.forget(Registration(location=ONE), now=0.0)
+    report(traffic, {TWO: Calls(10, 10)}, now=120.0)
+    traffic.forget(Registration(location=TWO), now=120.0)
+    assert (traffic.describe_departed(SERVICE), traffic.needs_time, traffic._services) == (Calls(10, 10), False, {})
