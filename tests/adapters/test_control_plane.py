@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -9,7 +10,9 @@ from typing import Any
 
 import grpc
 import pytest
+from envoy.config.cluster.v3 import cluster_pb2
 from envoy.service.discovery.v3 import discovery_pb2
+from envoy.service.load_stats.v3 import lrs_pb2
 from support.ads_client import AdsClient
 from support.certificates import Authority
 from support.grpc_servers import NOT_SERVING, SERVING, TinyServer, load_response, registration
@@ -17,6 +20,7 @@ from support.ports import free_port
 from support.running_balancer import RunningBalancer
 from support.waiting import wait_until
 
+from quaestor_actors.adapters.xds.call_reports import MAX_ENTRIES, PAUSE_S
 from quaestor_actors.core.spec import XdsSpec
 from quaestor_actors.core.xds.clients import Rejection, XdsRejected
 from quaestor_actors.core.xds.stream import Kind
@@ -101,6 +105,38 @@ def test__wrong_request__ends_the_stream(start: Start, port: int, request_: Any)
             "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources"
         )(iter([request_ if isinstance(request_, bytes) else request_.SerializeToString()]), timeout=10)
         assert stream.code() is grpc.StatusCode.INVALID_ARGUMENT
+
+
+def test__limits__fit_into_a_signed_number(start: Start, port: int) -> None:
+    start().register()
+    with AdsClient(port, user_agent="gRPC Java") as client:
+        client.follow(Kind.CLUSTER, "Worker")
+        (limits,) = cluster_pb2.Cluster.FromString(client.receive().resources[0].value).circuit_breakers.thresholds
+    assert limits.max_requests.value == 2**31 - 1
+
+
+def test__reports_of_calls__are_read_slowly_and_in_part(start: Start, servers: list[TinyServer], port: int) -> None:
+    balancer, one = start(), registration(servers[0].port)
+    balancer.register(one)
+    with AdsClient(port) as client:
+        client.follow(Kind.ENDPOINTS, "Worker")
+        client.ports()
+    report = lrs_pb2.LoadStatsRequest()
+    report.cluster_stats.add(cluster_name="Unknown").upstream_locality_stats.add(total_error_requests=1)
+    entries = report.cluster_stats.add(cluster_name="Worker").upstream_locality_stats
+    for _ in range(2 * MAX_ENTRIES):
+        entries.add(total_successful_requests=1).locality.zone = f"127.0.0.1:{servers[0].port}"
+    requests = [b"", report.SerializeToString(), b"", b"\xff"]
+    with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
+        began = time.monotonic()
+        method = channel.stream_stream("/envoy.service.load_stats.v3.LoadReportingService/StreamLoadStats")
+        stream = method(iter(requests), timeout=10)
+        assert lrs_pb2.LoadStatsResponse.FromString(next(stream)).send_all_clusters
+        assert stream.code() is grpc.StatusCode.INVALID_ARGUMENT
+        assert time.monotonic() - began >= 2 * PAUSE_S
+    status = balancer.status_of(one)
+    assert status is not None
+    assert status.errors.total == (MAX_ENTRIES - 1, 0)
 
 
 def test__client_with_a_certificate__is_served(start: Start, port: int, tmp_path: Path) -> None:

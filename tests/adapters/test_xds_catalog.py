@@ -1,21 +1,36 @@
-"""The resources of services whose members are not known yet."""
+"""The resources of services whose members are not known yet, and those that depend on the client's host."""
 
 from __future__ import annotations
 
+from support.xds_clients import ENVOY, GRPC, member, service
+
 from quaestor_actors.adapters.xds.catalog import Catalog, Services
+from quaestor_actors.core.spec import BalancerSpec, ServiceSpec
 from quaestor_actors.core.xds.localities import Service
 from quaestor_actors.core.xds.stream import Kind
-from quaestor_actors.core.xds.user_agents import Dialect
 
 
 def test__member_without_address__delays_no_other_service() -> None:
-    services = Services()
-    catalog = Catalog(services, Dialect(weighs_itself=True, has_secrets=True))
+    services = Services(BalancerSpec().find_service)
+    catalog = Catalog(services, ENVOY, "10.0.0.1")
     assert catalog.names(Kind.CLUSTER) is None
     assert catalog.version(Kind.CLUSTER, "Slow") is None
     services.is_complete = True
-    services.known["Slow"] = Service(is_unfinished=True)
+    services.known["Slow"] = Service(spec=ServiceSpec(name="Slow"), is_unfinished=True)
     # Envoy follows all clusters, and gets them together.
     assert catalog.version(Kind.CLUSTER, "Slow") is not None
     assert catalog.version(Kind.ENDPOINTS, "Slow") is None
     assert catalog.version(Kind.ENDPOINTS, "Other") is not None
+
+
+def test__clients__share_endpoints_unless_one_prefers_its_host() -> None:
+    services = Services(BalancerSpec().find_service)
+    services.is_complete = True
+    members = member(1), member(2, host="10.0.0.2")
+    services.known["Worker"] = service(*members, preferring_hosts=frozenset({"10.0.0.1"}))
+    first, neighbour, second, third = (
+        services.find_resource(Kind.ENDPOINTS, "Worker", GRPC, f"10.0.0.{number}") for number in (1, 1, 2, 3)
+    )
+    assert first is neighbour
+    assert second is third
+    assert first != second

@@ -23,6 +23,6 @@ def test__client__weighs_members_itself_from_a_version_on(user_agent: str, versi
     assert dialect_of(user_agent, version).weighs_itself is expected
 
 
-def test__envoy_alone__has_secrets() -> None:
-    assert dialect_of("envoy", "1.40.2").has_secrets
-    assert not dialect_of("gRPC Go", "1.56.0").has_secrets
+def test__envoy_alone__is_envoy() -> None:
+    assert dialect_of("envoy", "1.40.2").is_envoy
+    assert not dialect_of("gRPC Go", "1.56.0").is_envoy

@@ -9,18 +9,19 @@ import subprocess
 import sys
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 from support.cluster import QUAESTOR, ROOT
+from support.grpcurl import program as grpcurl
 from support.ports import free_port
-from support.waiting import wait_until
+from support.waiting import PATIENCE_S, wait_until
 
 PROGRAMS = ROOT / "tests" / "xds" / "callers"
 INSTALLED = Path(sys.prefix) / "clients"
@@ -53,6 +54,7 @@ class Caller:
     """A client that calls again and again."""
 
     process: subprocess.Popen[str]
+    target: str
     answers: list[str] = field(default_factory=list)
     """The port of the server that answered, for each call; or an error."""
 
@@ -89,15 +91,26 @@ class Callers:
         self._folder = folder
 
     @contextmanager
-    def calling(self, language: str, bootstrap: Callable[..., str], *, has_tls: bool = False) -> Iterator[Caller]:
+    def calling(
+        self,
+        language: str,
+        bootstrap: Callable[..., str],
+        *,
+        has_tls: bool = False,
+        service: str | None = None,
+        prefix: Sequence[str] = (),
+    ) -> Iterator[Caller]:
         """Run a client.
 
         Args:
             language: `python`, `node`, `c++`, or `envoy` for a client behind Envoy.
             bootstrap: returns the output of `quaestor xds-bootstrap` with more options.
             has_tls: the client takes its credentials from the control plane.
+            service: it calls this service of `support.xds_members`; None: it asks `Worker` for its load.
+            prefix: of its commands.
         """
-        target, credentials = "xds:///Worker", "xds" if has_tls else "plain"
+        cluster = service or "Worker"
+        target, credentials = f"xds:///{cluster}", "xds" if has_tls else "plain"
         with ExitStack() as stack:
             match language:
                 case "python":
@@ -109,13 +122,13 @@ class Callers:
                     command = [self._compiled]
                 case _:
                     command = [sys.executable, PROGRAMS / "caller.py"]
-                    target, credentials = stack.enter_context(self._behind_envoy(bootstrap("--envoy"))), "plain"
+                    target = stack.enter_context(self._behind_envoy(bootstrap("--envoy"), cluster, prefix))
+                    credentials = "plain"
             environment = {**os.environ, "GRPC_XDS_BOOTSTRAP_CONFIG": bootstrap()}
-            process = subprocess.Popen(
-                [*command, target, credentials], env=environment, stdout=subprocess.PIPE, text=True
-            )
+            words = [*prefix, *command, target, credentials, *filter(None, [service])]
+            process = subprocess.Popen(words, env=environment, stdout=subprocess.PIPE, text=True)
             stack.enter_context(process)
-            caller = Caller(process)
+            caller = Caller(process, target)
             listener = threading.Thread(target=caller.listen)
             listener.start()
             stack.callback(listener.join)
@@ -141,22 +154,43 @@ class Callers:
         return program
 
     @contextmanager
-    def _behind_envoy(self, clusters: str) -> Iterator[str]:
+    def _behind_envoy(self, clusters: str, cluster: str, prefix: Sequence[str]) -> Iterator[str]:
         """Run Envoy with the printed clusters, and give the address at which it takes calls."""
         port, file = free_port(), self._folder / "envoy.yaml"
-        file.write_text(json.dumps(_front(port)))
+        file.write_text(json.dumps(_front(port, cluster)))
         options = ["--use-dynamic-base-id", "--concurrency", "1", "--log-level", "error"]
-        with subprocess.Popen([envoy(), "-c", file, "--config-yaml", clusters, *options]) as process:
+        with subprocess.Popen([*prefix, envoy(), "-c", file, "--config-yaml", clusters, *options]) as process:
             try:
                 yield f"127.0.0.1:{port}"
             finally:
                 process.kill()
 
 
-def _front(port: int) -> dict[str, Any]:
+@contextmanager
+def run_go_call(service: str, bootstrap: str, *options: str, prefix: Sequence[str] = ()) -> Iterator[Callable[[], str]]:
+    """Connect grpcurl to a service of `support.xds_members`. The yielded function makes its one call."""
+    protocol = ["-import-path", PROGRAMS, "-proto", "worker.proto"]
+    target = [f"xds:///{service}", "Worker/Call"]
+    command = [*prefix, grpcurl(), "-plaintext", *protocol, "-d", "@", *options, *target]
+    environment = {**os.environ, "GRPC_XDS_BOOTSTRAP_CONFIG": bootstrap}
+    with subprocess.Popen(
+        command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    ) as process:
+
+        def call() -> str:
+            answer, error = process.communicate("{}", timeout=PATIENCE_S)
+            return f"ERROR {error}" if process.returncode else str(json.loads(answer)["port"])
+
+        try:
+            yield call
+        finally:
+            process.kill()
+
+
+def _front(port: int, cluster: str) -> dict[str, Any]:
     """Return what a user of Envoy writes: a listener, and the route to a service."""
     retries = {"retry_on": "connect-failure,refused-stream,reset,unavailable", "num_retries": 4}
-    route = {"match": {"prefix": "/"}, "route": {"cluster": "Worker", "retry_policy": retries}}
+    route = {"match": {"prefix": "/"}, "route": {"cluster": cluster, "retry_policy": retries}}
     host = {"name": "all", "domains": ["*"], "routes": [route]}
     http = {
         "@type": f"{PLUGIN}.network.http_connection_manager.v3.HttpConnectionManager",
@@ -174,6 +208,7 @@ def bootstrap_of(folder: Path, **balancer: Any) -> Callable[..., str]:
     text = yaml.safe_dump({"loadBalancerConfig": balancer})
     (folder / "quaestor.loadbalancer.config.yml").write_text(text)
 
+    @cache
     def printed(*options: str) -> str:
         # In a process of its own: the command forks, which breaks where gRPC is in use.
         command = [QUAESTOR, "xds-bootstrap", "-c", folder, *options]

@@ -1,10 +1,18 @@
-"""Invented clients of an xDS control plane, as a balancer reports them."""
+"""Invented clients of an xDS control plane, as a balancer reports them, and invented members for them."""
 
 from __future__ import annotations
 
 from typing import Any
 
+from quaestor_actors.core.location import Location
+from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.core.xds.clients import Rejection, XdsClient
+from quaestor_actors.core.xds.localities import Member, Service
+from quaestor_actors.core.xds.user_agents import Dialect
+
+GRPC = Dialect(weighs_itself=True, is_envoy=False)
+NODE = Dialect(weighs_itself=False, is_envoy=False)
+ENVOY = Dialect(weighs_itself=True, is_envoy=True)
 
 BAD_POLICY = Rejection(kind="cluster", resource="Worker", reason="errors validating Cluster resource: lb_policy")
 
@@ -24,3 +32,14 @@ def client(port: int = 43210, **changes: Any) -> XdsClient:
         "rejections": (),
     }
     return XdsClient(**(values | changes))
+
+
+def member(port: int, weight: float | None = 1.0, *, host: str = "10.0.0.1", **changes: Any) -> Member:
+    """Return a member of Worker that counts its own failures."""
+    location = Location(service_name="Worker", host_name=host, port=port)
+    return Member(location=location, address=host, host=host, weight=weight, **{"counts_failures": True, **changes})
+
+
+def service(*members: Member, affinity_key: str | None = None, **changes: Any) -> Service:
+    """Return the service Worker."""
+    return Service(spec=ServiceSpec(name="Worker", affinity_key=affinity_key), members=members, **changes)

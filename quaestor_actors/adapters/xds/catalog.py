@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
 from hashlib import blake2b
 
@@ -10,7 +10,8 @@ from envoy.service.discovery.v3 import discovery_pb2
 from google.protobuf import any_pb2
 
 from quaestor_actors.adapters.xds import resources
-from quaestor_actors.core.xds.localities import Service, ServiceTls, localities
+from quaestor_actors.core.spec import ServiceSpec
+from quaestor_actors.core.xds.localities import Policy, Service, ServiceTls, choose_policy, localities
 from quaestor_actors.core.xds.stream import Kind, Response
 from quaestor_actors.core.xds.user_agents import Dialect
 
@@ -28,33 +29,50 @@ So a balancer that has restarted, or another one, has the same version for the s
 
 
 class Services:
-    """All services, by their names in xDS."""
+    """All services, by their names in xDS, and their resources. Clients that get the same one share it."""
 
-    def __init__(self) -> None:
-        """Begin without knowing anything."""
+    def __init__(self, find_spec: Callable[[str], ServiceSpec]) -> None:
+        """Begin without knowing anything but the settings."""
         self.is_complete = False
         """Whether all services are known. Before that, no client hears that a service has no members."""
         self.known: dict[str, Service] = {}
         """A service stays here when its last member has gone, because clients such as Envoy refer to it by name."""
+        self.encoded: dict[tuple[Response, bool], bytes] = {}
+        """The latest responses, and whether they are deltas."""
+        self._find_spec = find_spec
+        self._made: dict[str, tuple[Service, dict[tuple[Kind, Dialect, str | None], _Resource]]] = {}
+        """The resources of known services, with the state from which they were made."""
 
-    def find(self, name: str) -> Service | None:
-        """Return a service, possibly without members; None: it is not known yet."""
-        return self.known.get(name, _NOBODY) if self.is_complete else None
-
-
-_NOBODY = Service()
+    def find_resource(self, kind: Kind, name: str, dialect: Dialect, host: str) -> _Resource | None:
+        """Return a resource for a client on a host; None: it is not known yet."""
+        if kind is Kind.LISTENER:
+            return _listener(self._find_spec(name))
+        if not self.is_complete:
+            return None
+        service = self.known.get(name)
+        if service is None:
+            return _nowhere(name) if kind is Kind.ENDPOINTS else _cluster(Service(spec=self._find_spec(name)), dialect)
+        if kind is Kind.ENDPOINTS and service.is_unfinished:
+            return None
+        if name not in self._made or self._made[name][0] is not service:
+            self._made[name] = service, {}
+        made = self._made[name][1]
+        preferred_host = host if host in service.preferring_hosts else None
+        key = kind, dialect, preferred_host
+        if key not in made:
+            is_cluster = kind is Kind.CLUSTER
+            made[key] = _cluster(service, dialect) if is_cluster else _endpoints(service, dialect, preferred_host)
+        return made[key]
 
 
 class Catalog:
-    """The resources as the clients of one dialect get them; the `Catalog` of `core.xds.stream`."""
+    """The resources as one client gets them; the `Catalog` of `core.xds.stream`."""
 
-    def __init__(self, services: Services, dialect: Dialect) -> None:
-        """Take the services, which change."""
+    def __init__(self, services: Services, dialect: Dialect, host: str) -> None:
+        """Take the services, which change, the kind of the client, and its host."""
         self._services = services
         self._dialect = dialect
-        self._endpoints: dict[str, tuple[Service, _Resource]] = {}
-        """Those of known services, each with the state from which it was made."""
-        self._encoded: dict[tuple[Response, bool], bytes] = {}
+        self._host = host
 
     def names(self, kind: Kind) -> Collection[str] | None:
         """Return the names of all services. Their listeners are for gRPC clients, which name the one that they need."""
@@ -64,8 +82,8 @@ class Catalog:
 
     def has_members(self, name: str) -> bool:
         """Return whether a service has members, or may have some."""
-        service = self._services.find(name)
-        return service is None or service.is_unfinished or bool(service.members)
+        service = self._services.known.get(name)
+        return not self._services.is_complete if service is None else service.is_unfinished or bool(service.members)
 
     def version(self, kind: Kind, name: str) -> str | None:
         """Return the version of a resource; None: it is not known yet."""
@@ -74,30 +92,15 @@ class Catalog:
 
     def encoded(self, response: Response, *, is_delta: bool) -> bytes:
         """Return a response as bytes. Clients that follow the same services share them."""
-        key = response, is_delta
-        if key not in self._encoded:
-            if len(self._encoded) >= _KEPT_RESPONSES:
-                self._encoded.clear()
-            self._encoded[key] = self._delta(response) if is_delta else self._state_of_the_world(response)
-        return self._encoded[key]
+        key, encoded = (response, is_delta), self._services.encoded
+        if key not in encoded:
+            if len(encoded) >= _KEPT_RESPONSES:
+                encoded.clear()
+            encoded[key] = self._delta(response) if is_delta else self._state_of_the_world(response)
+        return encoded[key]
 
     def _find(self, kind: Kind, name: str) -> _Resource | None:
-        if kind is Kind.LISTENER:
-            return _listener(name)
-        service = self._services.find(name)
-        if service is None:
-            return None
-        if kind is Kind.CLUSTER:
-            return _cluster(name, service.tls, self._dialect)
-        if service.is_unfinished:
-            return None
-        if not service.members:
-            return _nowhere(name)
-        known = self._endpoints.get(name)
-        if known is None or known[0] is not service:
-            found = localities(service.members, weighs_itself=self._dialect.weighs_itself)
-            known = self._endpoints[name] = service, _versioned(resources.endpoints(name, found))
-        return known[1]
+        return self._services.find_resource(kind, name, self._dialect, self._host)
 
     def _resource(self, kind: Kind, name: str) -> _Resource:
         found = self._find(kind, name)
@@ -133,13 +136,26 @@ _KEPT_RESOURCES = 1024
 
 
 @lru_cache(maxsize=_KEPT_RESOURCES)
-def _listener(name: str) -> _Resource:
-    return _versioned(resources.listener(name))
+def _listener(spec: ServiceSpec) -> _Resource:
+    return _versioned(resources.listener(spec))
+
+
+def _cluster(service: Service, dialect: Dialect) -> _Resource:
+    policy = choose_policy(service, dialect)
+    return _cluster_with(service.spec, policy, service.tls, needs_reports=service.needs_reports, dialect=dialect)
 
 
 @lru_cache(maxsize=_KEPT_RESOURCES)
-def _cluster(name: str, tls: ServiceTls | None, dialect: Dialect) -> _Resource:
-    return _versioned(resources.cluster(name, tls, has_secrets=dialect.has_secrets))
+def _cluster_with(
+    spec: ServiceSpec, policy: Policy, tls: ServiceTls | None, *, needs_reports: bool, dialect: Dialect
+) -> _Resource:
+    return _versioned(resources.cluster(spec, policy, tls, needs_reports=needs_reports, is_envoy=dialect.is_envoy))
+
+
+def _endpoints(service: Service, dialect: Dialect, preferred_host: str | None) -> _Resource:
+    found = localities(service, dialect, preferred_host=preferred_host)
+    weighs_members = dialect.is_envoy and choose_policy(service, dialect) is not Policy.BY_LOCALITY
+    return _versioned(resources.endpoints(service.spec.name, found, weighs_members=weighs_members))
 
 
 @lru_cache(maxsize=_KEPT_RESOURCES)

@@ -1,7 +1,7 @@
 """The resources of xDS as messages: how a client reaches a service, and where its members are.
 
-One set of values works for all clients that docs/xds.md lists. Each function returns the message in the `Any` that a
-response carries, always with the same bytes for the same content.
+The values work for all clients that docs/xds.md lists. Each function returns the message in the `Any` that a response
+carries, always with the same bytes for the same content.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import http_con
 from envoy.extensions.load_balancing_policies.client_side_weighted_round_robin.v3 import (
     client_side_weighted_round_robin_pb2,
 )
+from envoy.extensions.load_balancing_policies.least_request.v3 import least_request_pb2
 from envoy.extensions.load_balancing_policies.round_robin.v3 import round_robin_pb2
 from envoy.extensions.load_balancing_policies.wrr_locality.v3 import wrr_locality_pb2
 from envoy.extensions.transport_sockets.tls.v3 import common_pb2, tls_pb2
@@ -26,14 +27,12 @@ from google.protobuf import any_pb2
 from google.protobuf.message import Message
 
 from quaestor_actors.adapters.connections.addresses import is_literal
-from quaestor_actors.core.xds.localities import Locality, ServiceTls
+from quaestor_actors.core.spec import ServiceSpec
+from quaestor_actors.core.xds.localities import Locality, Policy, ServiceTls
 from quaestor_actors.core.xds.names import AUTHORITIES, CERTIFICATES
 
 _TIMEOUT_S = 1
 """The time for a new connection to a member. Then Envoy takes another one."""
-
-RETRIES = 4
-"""gRPC makes at most five attempts: https://github.com/grpc/proposal/blob/master/A6-client-retries.md."""
 
 FIRST_PAUSE_S = 0.05
 LONGEST_PAUSE_S = 1.0
@@ -46,6 +45,12 @@ _UNLIMITED = 2**31 - 1
 """Clients allow 1,024 requests at the same time unless they are told otherwise, and Envoy only 3 retries. Java before
 2025 reads a larger number as a negative one, and drops all calls: https://github.com/grpc/grpc-java/issues/11695."""
 
+_CHOICES = 10
+"""Least request compares so many members. Go and Java allow no more."""
+
+_RING_SIZE = 4_096
+"""The points of all members on the ring; more points share the keys more evenly. gRPC allows no more."""
+
 _DNS = common_pb2.SubjectAltNameMatcher.DNS
 
 _BY_ADS = config_source_pb2.ConfigSource(
@@ -53,15 +58,17 @@ _BY_ADS = config_source_pb2.ConfigSource(
 )
 
 
-def listener(name: str) -> any_pb2.Any:
+def listener(spec: ServiceSpec) -> any_pb2.Any:
     """Return the way from a client's target to the cluster of the same name."""
-    route = route_components_pb2.RouteAction(cluster=name)
+    name = spec.name
+    route = route_components_pb2.RouteAction(cluster=name, hash_policy=_hash_policy(spec))
     route.timeout.FromSeconds(0)  # The client's own deadline counts.
-    retries = route.retry_policy
-    retries.retry_on = _RETRIED
-    retries.num_retries.value = RETRIES
-    retries.retry_back_off.base_interval.FromMilliseconds(round(FIRST_PAUSE_S * 1000))
-    retries.retry_back_off.max_interval.FromMilliseconds(round(LONGEST_PAUSE_S * 1000))
+    if spec.xds_retries:
+        retries = route.retry_policy
+        retries.retry_on = _RETRIED
+        retries.num_retries.value = spec.xds_retries
+        retries.retry_back_off.base_interval.FromMilliseconds(round(FIRST_PAUSE_S * 1000))
+        retries.retry_back_off.max_interval.FromMilliseconds(round(LONGEST_PAUSE_S * 1000))
     host = route_components_pb2.VirtualHost(name=name, domains=["*"])
     host.routes.add(match=route_components_pb2.RouteMatch(prefix=""), route=route)
     connections = http_connection_manager_pb2.HttpConnectionManager(
@@ -73,20 +80,38 @@ def listener(name: str) -> any_pb2.Any:
     return _packed(found)
 
 
-def cluster(name: str, tls: ServiceTls | None, *, has_secrets: bool) -> any_pb2.Any:
+def _hash_policy(spec: ServiceSpec) -> list[route_components_pb2.RouteAction.HashPolicy]:
+    """Return what places a call on the ring. A call without the key gets a random place."""
+    if spec.affinity_key is None:
+        return []
+    policy = route_components_pb2.RouteAction.HashPolicy()
+    policy.header.header_name = spec.affinity_key
+    return [policy]
+
+
+def cluster(
+    spec: ServiceSpec, policy: Policy, tls: ServiceTls | None, *, needs_reports: bool, is_envoy: bool
+) -> any_pb2.Any:
     """Return how clients balance and reach a service.
 
     Args:
-        name: The service.
+        spec: The service.
+        policy: How the client chooses a member.
         tls: None: the members speak plain text.
-        has_secrets: The certificates are named for Envoy.
+        needs_reports: gRPC reports its calls. Envoy does so if its bootstrap says so.
+        is_envoy: The client is Envoy.
     """
-    found = cluster_pb2.Cluster(name=name, type=cluster_pb2.Cluster.EDS, lb_policy=cluster_pb2.Cluster.ROUND_ROBIN)
+    found = cluster_pb2.Cluster(name=spec.name, type=cluster_pb2.Cluster.EDS)
     found.eds_cluster_config.eds_config.CopyFrom(_BY_ADS)
     found.connect_timeout.FromSeconds(_TIMEOUT_S)
-    _balance(found.load_balancing_policy)
-    # The rest is for Envoy. Its upstreams speak HTTP/1 unless they are said to speak HTTP/2.
+    _balance(found, policy)
+    if needs_reports and not is_envoy:
+        found.lrs_server.self.SetInParent()
+    # The rest is for Envoy. Its upstreams speak HTTP/1 unless they are said to speak HTTP/2, and its routes are the
+    # user's.
     http2 = http_protocol_options_pb2.HttpProtocolOptions()
+    if is_envoy and policy is Policy.RING_HASH:
+        http2.hash_policy.extend(_hash_policy(spec))
     http2.explicit_http_config.http2_protocol_options.CopyFrom(protocol_pb2.Http2ProtocolOptions())
     found.typed_extension_protocol_options["envoy.extensions.upstreams.http.v3.HttpProtocolOptions"].CopyFrom(
         _packed(http2)
@@ -106,7 +131,7 @@ def cluster(name: str, tls: ServiceTls | None, *, has_secrets: bool) -> any_pb2.
         limit.value = _UNLIMITED
     if tls is not None:
         found.transport_socket.name = "envoy.transport_sockets.tls"
-        found.transport_socket.typed_config.CopyFrom(_packed(_by_secrets(tls) if has_secrets else _by_providers(tls)))
+        found.transport_socket.typed_config.CopyFrom(_packed(_by_secrets(tls) if is_envoy else _by_providers(tls)))
     return _packed(found)
 
 
@@ -137,11 +162,17 @@ def _by_secrets(tls: ServiceTls) -> tls_pb2.UpstreamTlsContext:
     return context
 
 
-def endpoints(name: str, localities: Iterable[Locality]) -> any_pb2.Any:
-    """Return the members of a service, all of which are healthy."""
+def endpoints(name: str, localities: Iterable[Locality], *, weighs_members: bool = False) -> any_pb2.Any:
+    """Return the members of a service, all of which are healthy.
+
+    Args:
+        name: The service.
+        localities: Its members.
+        weighs_members: The client ignores the weights of localities, and heeds those of their members.
+    """
     found = endpoint_pb2.ClusterLoadAssignment(cluster_name=name)
     for locality in localities:
-        group = found.endpoints.add()
+        group = found.endpoints.add(priority=locality.priority)
         group.locality.zone = locality.name
         # gRPC drops a locality without a weight.
         group.load_balancing_weight.value = locality.weight
@@ -149,26 +180,37 @@ def endpoints(name: str, localities: Iterable[Locality]) -> any_pb2.Any:
             member = group.lb_endpoints.add(health_status=health_check_pb2.HEALTHY)
             member.endpoint.address.socket_address.address = address
             member.endpoint.address.socket_address.port_value = port
+            if weighs_members:
+                member.load_balancing_weight.value = locality.weight // len(locality.members)
     return _packed(found)
 
 
-def _balance(policies: cluster_pb2.LoadBalancingPolicy) -> None:
-    """Have clients choose localities by their weights, and within each one members by the loads that they report."""
-    by_load = client_side_weighted_round_robin_pb2.ClientSideWeightedRoundRobin()
-    by_load.blackout_period.FromSeconds(1)
-    by_load.weight_update_period.FromSeconds(1)
-    by_load.error_utilization_penalty.value = 1.0
-    by_weight = wrr_locality_pb2.WrrLocality()
-    # Clients take the first policy that they know; grpc-js knows the second one alone.
-    for policy in (by_load, round_robin_pb2.RoundRobin()):
-        _add_policy(by_weight.endpoint_picking_policy, policy)
-    _add_policy(policies, by_weight)
+def _balance(found: cluster_pb2.Cluster, policy: Policy) -> None:
+    """Set the policy. Of a list, clients take the first entry that they know; old ones choose by locality."""
+    in_turns = round_robin_pb2.RoundRobin()
+    match policy:
+        case Policy.LEAST_REQUEST:
+            least = least_request_pb2.LeastRequest(selection_method=least_request_pb2.LeastRequest.FULL_SCAN)
+            least.choice_count.value = _CHOICES
+            _add_policies(found.load_balancing_policy, least, in_turns)
+        case Policy.BY_LOCALITY:
+            by_load = client_side_weighted_round_robin_pb2.ClientSideWeightedRoundRobin()
+            by_load.blackout_period.FromSeconds(1)
+            by_load.weight_update_period.FromSeconds(1)
+            by_load.error_utilization_penalty.value = 1.0
+            by_weight = wrr_locality_pb2.WrrLocality()
+            _add_policies(by_weight.endpoint_picking_policy, by_load, in_turns)
+            _add_policies(found.load_balancing_policy, by_weight)
+        case Policy.RING_HASH:
+            found.lb_policy = cluster_pb2.Cluster.RING_HASH
+            found.ring_hash_lb_config.minimum_ring_size.value = _RING_SIZE
 
 
-def _add_policy(policies: cluster_pb2.LoadBalancingPolicy, policy: Message) -> None:
-    config = policies.policies.add().typed_extension_config
-    config.name = policy.DESCRIPTOR.name
-    config.typed_config.CopyFrom(_packed(policy))
+def _add_policies(policies: cluster_pb2.LoadBalancingPolicy, *added: Message) -> None:
+    for policy in added:
+        config = policies.policies.add().typed_extension_config
+        config.name = policy.DESCRIPTOR.name
+        config.typed_config.CopyFrom(_packed(policy))
 
 
 def _packed(message: Message) -> any_pb2.Any:

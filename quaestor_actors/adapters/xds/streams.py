@@ -15,6 +15,7 @@ from envoy.service.discovery.v3 import discovery_pb2
 from google.protobuf.message import DecodeError
 
 from quaestor_actors.adapters.xds.catalog import TYPE_URLS, Catalog
+from quaestor_actors.core.location import split_address
 from quaestor_actors.core.xds.clients import XdsClient, XdsRejected
 from quaestor_actors.core.xds.stream import (
     ALL,
@@ -36,7 +37,7 @@ _SERVICE = "envoy.service.discovery.v3.AggregatedDiscoveryService"
 _KINDS = {url: kind for kind, url in TYPE_URLS.items()}
 
 
-_CatalogFor = Callable[[base_pb2.Node], Catalog]
+_CatalogFor = Callable[[base_pb2.Node, str], Catalog]
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 
@@ -48,7 +49,7 @@ class Streams:
         """Begin without streams.
 
         Args:
-            catalog_for: Returns the resources as a client gets them.
+            catalog_for: Returns the resources as a client gets them, from its node and its IP address.
             on_rejection: Called with each resource that a client rejects.
         """
         self._catalog_for = catalog_for
@@ -145,7 +146,7 @@ class _OpenStream:
             node, request = self._read(raw)
             if self._catalog is None:
                 self._node = node
-                self._catalog = self._catalog_for(node)
+                self._catalog = self._catalog_for(node, split_address(self._address)[0])
             if request is None:
                 continue
             before = self._state

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import deepcopy
 from typing import Any
 
 from quaestor_actors.core.location import ClientTls, split_address
@@ -13,21 +14,20 @@ CLUSTER = "quaestor"
 
 
 def envoy_bootstrap(plane: ControlPlane) -> dict[str, Any]:
-    """Return the part of Envoy's configuration with which it gets its clusters from the balancers."""
+    """Return the part of Envoy's configuration with which it gets its clusters, and reports its calls."""
     source = {"resource_api_version": "V3", "ads": {}}
     # By default Envoy waits up to 30 s before it looks whether a balancer is back.
     pauses = {"retry_back_off": {"base_interval": "0.1s", "max_interval": "2s"}}
+    services = {
+        "transport_api_version": "V3",
+        "grpc_services": [{"envoy_grpc": {"cluster_name": CLUSTER, "retry_policy": pauses}}],
+    }
     options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
     return {
         "node": {"id": plane.node, "cluster": plane.cluster},
-        "dynamic_resources": {
-            "ads_config": {
-                "api_type": "DELTA_GRPC",
-                "transport_api_version": "V3",
-                "grpc_services": [{"envoy_grpc": {"cluster_name": CLUSTER, "retry_policy": pauses}}],
-            },
-            "cds_config": source,
-        },
+        "dynamic_resources": {"ads_config": {"api_type": "DELTA_GRPC", **services}, "cds_config": source},
+        # A copy, because YAML would write an alias for the same object.
+        "cluster_manager": {"load_stats_config": {"api_type": "GRPC", **deepcopy(services)}},
         "static_resources": {
             "secrets": _envoy_secrets(plane.tls_of_services),
             "clusters": [

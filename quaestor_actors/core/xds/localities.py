@@ -1,19 +1,26 @@
-"""How clients spread their calls: each member belongs to a locality, and localities have weights.
+"""How clients spread their calls: by a policy, over members that belong to localities with weights.
 
-gRPC's round robin ignores the weight of a single endpoint, but every client heeds the weight of a locality. Within one,
-clients take turns. So members of equal weight share a locality, and equal members get exactly equal numbers of calls.
+gRPC's round robin ignores the weight of a single endpoint, but every client heeds the weight of a locality, and chooses
+one at random for each call. So members of equal weight share a locality, in which clients take turns. Members that
+report ORCA share one, too, in which clients with `client_side_weighted_round_robin` weigh them.
 
-Members that report ORCA share one locality, in which clients with `client_side_weighted_round_robin` weigh them.
+Clients report their calls by locality. So a member that does not count its own failures has a locality to itself.
+While all weights are equal, a policy that ignores the localities keeps chance out of the choice.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Mapping
 from dataclasses import dataclass
+from enum import Enum, auto
+
+from quaestor_actors.core.location import Location, join_address
+from quaestor_actors.core.spec import ServiceSpec
+from quaestor_actors.core.xds.user_agents import Dialect
 
 _UNIT = 100
-"""The weight of the weakest member. Weights are whole numbers, so this is how exact they are."""
+"""The weight of the weakest member with a full share. Weights are whole numbers, so this is how exact they are."""
 
 _MAX_RATIO = 1_000
 """The largest weight by the smallest. The sum over all members must fit into 32 bits."""
@@ -22,16 +29,39 @@ MEASURED = "measured"
 """The name of the locality whose members the clients weigh."""
 
 
+class Policy(Enum):
+    """How a client chooses a member."""
+
+    LEAST_REQUEST = auto()
+    """By its own running calls if it can, else in turns. Only Envoy heeds weights with it."""
+    BY_LOCALITY = auto()
+    """A locality by its weight, and there a member by ORCA if it can, else in turns."""
+    RING_HASH = auto()
+    """By the call's affinity key."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
     """One address at which a service can be called."""
 
+    location: Location
     address: str
     """An IP address: EDS knows no names."""
-    port: int
+    host: str
+    """Its machine, as `same_host.host_of` names it."""
     weight: float | None
-    """Its share of the calls, compared with the other members; above 0. None: it is not known, so the mean counts."""
-    reports_orca: bool
+    """Its part of the calls, compared with the other members; above 0. None: it is not known, so the mean counts."""
+    orca_weight: float | None = None
+    """A factor for that mean, from the ORCA reports that the balancer reads."""
+    share: float = 1.0
+    """How much of its part it gets at present. 0: it is ejected."""
+    reports_orca: bool = False
+    counts_failures: bool = False
+
+    @property
+    def own_locality(self) -> str:
+        """The name of its locality if it has one to itself."""
+        return join_address(self.address, self.location.port)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,43 +77,88 @@ class ServiceTls:
 class Service:
     """A service, as clients find it."""
 
+    spec: ServiceSpec
     members: tuple[Member, ...] = ()
     tls: ServiceTls | None = None
     """None: plain text."""
+    is_measured: bool = False
+    """Some members report ORCA, and may share a locality."""
+    needs_reports: bool = False
+    """Some members do not count their own failures, so clients have to."""
+    preferring_hosts: frozenset[str] = frozenset()
+    """The hosts whose clients call only the members there."""
     is_unfinished: bool = False
     """Its members have no addresses yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Locality:
-    """Members among which a client takes turns."""
+    """Members that a client chooses together."""
 
     name: str
     weight: int
     members: tuple[tuple[str, int], ...]
     """Their addresses and ports, sorted."""
+    priority: int = 0
+    """Clients use 1 only while they reach no member with 0."""
 
 
-def localities(members: Iterable[Member], *, weighs_itself: bool) -> tuple[Locality, ...]:
-    """Return the localities for one kind of client, sorted by name.
+def choose_policy(service: Service, dialect: Dialect) -> Policy:
+    """Return the policy for one kind of client. Envoy's does not follow the weights: it reconnects at each change."""
+    if service.spec.affinity_key is not None:
+        return Policy.RING_HASH
+    if service.is_measured or (not dialect.is_envoy and len(set(_weights(service).values())) > 1):
+        return Policy.BY_LOCALITY
+    return Policy.LEAST_REQUEST
+
+
+def localities(service: Service, dialect: Dialect, *, preferred_host: str | None = None) -> tuple[Locality, ...]:
+    """Return the localities for one kind of client, sorted.
 
     Args:
-        members: Clients refuse an address that comes twice, so only its first member counts.
-        weighs_itself: The client knows `client_side_weighted_round_robin`.
+        service: The service.
+        dialect: The kind of client.
+        preferred_host: The members there come first; None: all are alike.
     """
-    different: dict[tuple[str, int], Member] = {}
-    for member in members:
-        different.setdefault((member.address, member.port), member)
-    if not different:
-        return ()
-    weights = [member.weight for member in different.values() if member.weight is not None] or [1.0]
-    least, mean = min(weights), sum(weights) / len(weights)
-    found = defaultdict[str, list[tuple[tuple[str, int], int]]](list)
-    for place, member in different.items():
-        weight = round(_UNIT * min((member.weight or mean) / least, _MAX_RATIO))
-        name = MEASURED if weighs_itself and member.reports_orca else f"weight-{weight}"
-        found[name].append((place, weight))
+    found = defaultdict[tuple[int, str], list[tuple[tuple[str, int], int]]](list)
+    for member, weight in _weights(service).items():
+        priority = int(preferred_host not in {None, member.host})
+        # On a ring, gRPC gives each member the weight of its whole locality.
+        if not member.counts_failures or member.share < 1 or service.spec.affinity_key is not None:
+            name = member.own_locality
+        else:
+            name = MEASURED if dialect.weighs_itself and member.reports_orca else f"weight-{weight}"
+            name += "-elsewhere" * priority
+        found[priority, name].append(((member.address, member.location.port), weight))
     return tuple(
-        Locality(name=name, weight=sum(weight for _, weight in here), members=tuple(sorted(place for place, _ in here)))
-        for name, here in sorted(found.items())
+        Locality(
+            name=name,
+            weight=sum(weight for _, weight in here),
+            members=tuple(sorted(place for place, _ in here)),
+            priority=priority,
+        )
+        for (priority, name), here in sorted(found.items())
     )
+
+
+def index_by_locality(service: Service) -> Mapping[str, Member]:
+    """Return the members by `own_locality`. Clients refuse an address that comes twice, so the first one counts."""
+    return {member.own_locality: member for member in reversed(service.members)}
+
+
+def _weights(service: Service) -> dict[Member, int]:
+    """Return the members that get calls, with their weights."""
+    members = index_by_locality(service).values()
+    # Ejected members are better than none.
+    shares = {member: member.share for member in members if member.share} or dict.fromkeys(members, 1.0)
+    if service.spec.affinity_key is not None:
+        # Each change of a weight would move keys.
+        return {member: max(1, round(_UNIT * share)) for member, share in shares.items()}
+    known = [member.weight for member in shares if member.weight is not None] or [1.0]
+    mean = sum(known) / len(known)
+    weights = {member: member.weight or mean * (member.orca_weight or 1.0) for member in shares}
+    least = min(weights.values(), default=1.0)
+    return {
+        member: max(1, round(_UNIT * share * min(weights[member] / least, _MAX_RATIO)))
+        for member, share in shares.items()
+    }

@@ -23,8 +23,8 @@ class Dialect:
 
     weighs_itself: bool
     """It knows `client_side_weighted_round_robin`. Others get weights from the balancer."""
-    has_secrets: bool
-    """It names its certificates as Envoy does: by secrets, and not by providers."""
+    is_envoy: bool
+    """Envoy names its certificates by secrets, has routes of its own, and heeds the weights of single members."""
 
 
 def dialect_of(user_agent: str, version: str) -> Dialect:
@@ -38,5 +38,5 @@ def dialect_of(user_agent: str, version: str) -> Dialect:
     numbers = tuple(map(int, found[0].split("."))) if found else ()
     return Dialect(
         weighs_itself=any(user_agent.startswith(name) and numbers >= first for name, first in _WEIGH_THEMSELVES),
-        has_secrets=user_agent == "envoy",
+        is_envoy=user_agent == "envoy",
     )

@@ -1,0 +1,111 @@
+"""The gRPC service to which clients report their calls (LRS): one open stream for each client."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from itertools import islice
+from typing import Any
+
+import grpc
+from envoy.service.load_stats.v3 import lrs_pb2
+from google.protobuf.message import DecodeError
+
+from quaestor_actors.adapters.xds.streams import version_of
+from quaestor_actors.core.balancing.ejection import Calls
+from quaestor_actors.core.location import Location
+from quaestor_actors.core.xds.call_reports import LocalityCalls, attribute_calls
+from quaestor_actors.core.xds.localities import Service
+from quaestor_actors.core.xds.user_agents import dialect_of
+
+INTERVAL_S = 1
+"""gRPC's C core reports no more often."""
+
+PAUSE_S = 0.25
+"""After each report, so that a client that ignores the interval cannot occupy the loop."""
+
+MAX_ENTRIES = 10_000
+"""Of one report, so many services are read, and so many localities in all."""
+
+OnCalls = Callable[[str, tuple[str, str], Mapping[Location, Calls], Mapping[Location, int], bool], None]
+"""Takes a name of the client's stream, the scope and the name of a service, the calls that have ended since the last
+report, the running ones, and whether the failed ones include errors of the caller."""
+
+_SERVICE = "envoy.service.load_stats.v3.LoadReportingService"
+
+
+class CallReports:
+    """Serves the streams, on the loop."""
+
+    def __init__(self, services: Mapping[str, Service], on_calls: OnCalls) -> None:
+        """Take the services by their names in xDS, which change, and the receiver of all reports."""
+        self._services = services
+        self._on_calls = on_calls
+
+    def add_to(self, server: grpc.aio.Server) -> None:
+        """Make a server take reports."""
+        handler: grpc.RpcMethodHandler[Any, Any] = grpc.stream_stream_rpc_method_handler(self._serve)
+        server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(_SERVICE, {"StreamLoadStats": handler}),))
+
+    async def _serve(self, _requests: object, context: grpc.aio.ServicerContext[Any, Any]) -> None:
+        first = await _read(context)
+        if first is None:
+            return
+        # Frontends pass reports on to each other, so a counter would not do.
+        client = f"xds/{secrets.token_hex(8)}"
+        # Envoy counts what HTTP calls an error of the server, and gRPC every status but OK.
+        has_caller_errors = not dialect_of(first.node.user_agent_name, version_of(first.node)).is_envoy
+        response = lrs_pb2.LoadStatsResponse(send_all_clusters=True)
+        response.load_reporting_interval.FromSeconds(INTERVAL_S)
+        await context.write(response.SerializeToString())
+        busy: set[tuple[str, str]] = set()
+        try:
+            while (report := await _read(context)) is not None:
+                calls = self._attribute(report)
+                # A report leaves out the services without calls.
+                for service in busy | calls.keys():
+                    self._on_calls(client, service, *calls.get(service, ({}, {})), has_caller_errors)
+                busy = {service for service, (_, running) in calls.items() if running}
+                await asyncio.sleep(PAUSE_S)
+        finally:
+            for service in busy:
+                self._on_calls(client, service, {}, {}, has_caller_errors)
+
+    def _attribute(
+        self, report: lrs_pb2.LoadStatsRequest
+    ) -> dict[tuple[str, str], tuple[dict[Location, Calls], dict[Location, int]]]:
+        found = {}
+        for name, reported in _by_service(report).items():
+            if (service := self._services.get(name)) is not None:
+                ended, running = attribute_calls(service, reported)
+                if ended or running:
+                    location = service.members[0].location
+                    found[location.scope, location.service_name] = ended, running
+        return found
+
+
+async def _read(context: grpc.aio.ServicerContext[Any, Any]) -> lrs_pb2.LoadStatsRequest | None:
+    """Return the next report; None: the client has ended the stream."""
+    raw = await context.read()
+    try:
+        return None if raw is grpc.aio.EOF else lrs_pb2.LoadStatsRequest.FromString(raw)
+    except DecodeError:
+        await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the request is not a message of LRS")
+
+
+def _by_service(report: lrs_pb2.LoadStatsRequest) -> Mapping[str, Sequence[LocalityCalls]]:
+    clusters = islice(report.cluster_stats, MAX_ENTRIES)
+    entries = ((cluster.cluster_name, each) for cluster in clusters for each in cluster.upstream_locality_stats)
+    found = defaultdict[str, list[LocalityCalls]](list)
+    for name, each in islice(entries, MAX_ENTRIES):
+        found[name].append(
+            LocalityCalls(
+                locality=each.locality.zone,
+                succeeded=each.total_successful_requests,
+                failed=each.total_error_requests,
+                running=each.total_requests_in_progress,
+            )
+        )
+    return found
