@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ from support.commanded_tree import ReadHere
 from quaestor_actors.cli.commands import xds_bootstrap
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import LOAD_BALANCER, AgentSpec, BalancerSpec, ClusterSpec, HostSpec, XdsSpec
-from quaestor_actors.core.xds.bootstrap import control_plane
+from quaestor_actors.core.xds.bootstrap import VARIABLE, ControlPlane, control_plane, join_servers, variable_of
 
 SAMPLE = """
 clusterConfig: {name: demo}
@@ -50,9 +51,29 @@ def test__bootstrap__is_json_alone() -> None:
     assert "certificate_providers" not in document
 
 
-def test__addresses__take_the_place_of_the_balancers_own() -> None:
-    document = printed("--address", "b2", "--address", "10.0.0.1:7", "--address", "[::1]")
-    assert [each["server_uri"] for each in document["xds_servers"]] == ["b2:18000", "10.0.0.1:7", "[::1]:18000"]
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ("--address 10.0.0.1 --address 10.0.0.2:7", ["ipv4:10.0.0.1:18000,10.0.0.2:7", "10.0.0.2:7"]),
+        ("--address [::1] --address 10.0.0.2:7", ["ipv6:[::1]:18000,[::ffff:10.0.0.2]:7", "10.0.0.2:7"]),
+        ("--address 10.0.0.1 --address 10.0.0.2:7 --java", ["10.0.0.1:18000", "10.0.0.2:7"]),
+        ("--address b2 --address 10.0.0.1:7 --address [::1]", ["b2:18000", "10.0.0.1:7", "[::1]:18000"]),
+    ],
+)
+def test__addresses__are_joined_or_else_a_name_is_advised(options: str, expected: list[str]) -> None:
+    answer = quaestor("xds-bootstrap", *options.split())
+    assert [each["server_uri"] for each in json.loads(answer.out)["xds_servers"]] == expected
+    assert ("one DNS name" in answer.err) is not expected[0].startswith("ipv")
+
+
+def test__balancers_with_tls_and_those_of_members__are_not_joined() -> None:
+    plane = ControlPlane(servers=("10.0.0.1:1", "10.0.0.2:1"), cluster="demo")
+    assert join_servers(replace(plane, has_tls=True)) is None
+    assert "ipv4" not in variable_of(plane, "Worker/1")[VARIABLE]
+
+
+def test__bootstrap_for_envoy_and_java__is_wrong_usage() -> None:
+    assert quaestor("xds-bootstrap", "--envoy", "--java").code == 2
 
 
 @pytest.mark.parametrize("address", ["::1", "b2:0", "b2:99999", "http://b2", ""])

@@ -19,7 +19,13 @@ from quaestor_actors.cli.server_options import parsed_address
 from quaestor_actors.core.hosts.near_names import listed
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.spec import BalancerSpec, ClusterSpec, XdsSpec
-from quaestor_actors.core.xds.bootstrap import agents_with_tls, authorities_of_services, control_plane, grpc_bootstrap
+from quaestor_actors.core.xds.bootstrap import (
+    agents_with_tls,
+    authorities_of_services,
+    control_plane,
+    grpc_bootstrap,
+    join_servers,
+)
 from quaestor_actors.errors import ConfigError, ConfigFault
 from quaestor_actors.files.paths import absolute
 
@@ -71,6 +77,12 @@ def _client_files(command: Callable[..., Any]) -> Callable[..., Any]:
     is_flag=True,
     help="Print YAML for Envoy. Envoy then gets its clusters from the balancer.",
 )
+@click.option(
+    "--java",
+    "is_for_java",
+    is_flag=True,
+    help="Print JSON for gRPC for Java, which cannot read the list that joins several balancers.",
+)
 @config_option
 @host_option
 @cluster_option
@@ -80,6 +92,7 @@ def xds_bootstrap(
     tls: ClientTls,
     node: str | None,
     is_for_envoy: bool,
+    is_for_java: bool,
     config_directory: Path | None,
     host: str | None,
     name: str | None,
@@ -94,6 +107,8 @@ def xds_bootstrap(
 
     Example: quaestor xds-bootstrap --address balancer.example.com > bootstrap.json
     """
+    if is_for_envoy and is_for_java:
+        raise click.UsageError("--envoy and --java exclude each other")
     read = partial(as_launched, partial(read_leading, host=host), cluster=name)
     reading = Reader(read, config_directory).result(may_lack=True)
     balancer, spec = _with_xds(reading)
@@ -108,8 +123,13 @@ def xds_bootstrap(
         import yaml
 
         click.echo(yaml.safe_dump(envoy_bootstrap(plane), sort_keys=False), nl=False)
-    else:
-        click.echo(json.dumps(grpc_bootstrap(plane), indent=2))
+        return
+    if len(servers) > 1 and (is_for_java or join_servers(plane) is None):
+        _say(
+            "a running client stays with the balancer that it has reached first; to let it change, "
+            "give all balancers one DNS name, and name that with --address"
+        )
+    click.echo(json.dumps(grpc_bootstrap(plane, joins_servers=not is_for_java), indent=2))
 
 
 def _say_what_services_need(spec: ClusterSpec, own: ClientTls) -> None:

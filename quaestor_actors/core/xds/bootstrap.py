@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
+from ipaddress import ip_address
 from typing import Any, Final
 
-from quaestor_actors.core.location import ClientTls, join_address
+from quaestor_actors.core.location import ClientTls, join_address, split_address
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec, XdsSpec
 from quaestor_actors.core.xds.names import CERTIFICATES
 
@@ -17,6 +18,7 @@ FILE_VARIABLE: Final = "GRPC_XDS_BOOTSTRAP"
 """The one that names a file with it, and comes first."""
 
 _EVERY_INTERFACE = frozenset({"0.0.0.0", "::"})  # noqa: S104 - nothing is bound
+_IPV4 = 4
 _RENEWAL = "600s"
 """How often clients read their certificates again. Node.js fails without a value."""
 
@@ -90,19 +92,46 @@ def _servers_of(spec: ClusterSpec, balancer: BalancerSpec, port: int) -> tuple[s
     return tuple(join_address(host.address, port) for host in (own, *others))
 
 
-def grpc_bootstrap(plane: ControlPlane) -> dict[str, Any]:
-    """Return the bootstrap of a gRPC client: https://github.com/grpc/grpc/blob/master/doc/grpc_xds_bootstrap_format.md."""
+def join_servers(plane: ControlPlane) -> str | None:
+    """Return one target with the addresses of all balancers; None: gRPC has no such form for them.
+
+    A running client of gRPC never leaves an entry of its bootstrap, but it does try all addresses of that entry.
+    """
+    if plane.has_tls:
+        # The client would expect a certificate for the whole list.
+        return None
+    try:
+        servers = [(ip_address(host), port) for host, port in map(split_address, plane.servers)]
+    except ValueError:
+        return None
+    if all(address.version == _IPV4 for address, _ in servers):
+        return f"ipv4:{','.join(plane.servers)}"
+    mapped = ((f"::ffff:{address}" if address.version == _IPV4 else str(address), port) for address, port in servers)
+    return f"ipv6:{','.join(join_address(*each) for each in mapped)}"
+
+
+def grpc_bootstrap(plane: ControlPlane, *, joins_servers: bool = False) -> dict[str, Any]:
+    """Return the bootstrap of a gRPC client: https://github.com/grpc/grpc/blob/master/doc/grpc_xds_bootstrap_format.md.
+
+    Args:
+        plane: The balancers.
+        joins_servers: The first entry is that of `join_servers`, which Java cannot read.
+    """
     credentials: dict[str, Any] = {"type": "insecure"}
     if plane.has_tls:
         credentials = {"type": "tls", "config": _files(plane.tls)}
     of_services = _files(plane.tls_of_services)
     provider = {"plugin_name": "file_watcher", "config": {**of_services, "refresh_interval": _RENEWAL}}
+    # Clients of before 2022 need the feature.
+    servers = [
+        {"server_uri": server, "channel_creds": [credentials], "server_features": ["xds_v3"]}
+        for server in plane.servers
+    ]
+    if joins_servers and len(servers) > 1 and (joined := join_servers(plane)) is not None:
+        # Go cannot read the list either. But it alone ignores the case of keys, and takes the later one.
+        servers[0] |= {"server_uri": joined, "SERVER_URI": plane.servers[0]}
     return {
-        "xds_servers": [
-            # Clients of before 2022 need the feature.
-            {"server_uri": server, "channel_creds": [credentials], "server_features": ["xds_v3"]}
-            for server in plane.servers
-        ],
+        "xds_servers": servers,
         # Node.js fails without a locality, and is content with an empty one.
         "node": {"id": plane.node, "cluster": plane.cluster, "locality": {}},
         **({"certificate_providers": {CERTIFICATES: provider}} if of_services else {}),
@@ -110,7 +139,7 @@ def grpc_bootstrap(plane: ControlPlane) -> dict[str, Any]:
 
 
 def variable_of(plane: ControlPlane, member: str) -> dict[str, str]:
-    """Return the variable with which the clients in a member find the control plane."""
+    """Return the variable with which the clients in a member find the control plane, in any language."""
     return {VARIABLE: json.dumps(grpc_bootstrap(replace(plane, node=f"{member}{plane.node}")), separators=(",", ":"))}
 
 
