@@ -9,6 +9,7 @@ import math
 import random
 from collections.abc import Collection, Container, Iterator, Mapping, Sequence
 from hashlib import blake2b
+from operator import attrgetter
 
 from quaestor_actors.client.host_calls import HostCalls
 from quaestor_actors.client.service_location import ServiceLocation
@@ -37,6 +38,9 @@ SPEED_CALLS = 100
 SPEED_HALF_LIFE_S = 15.0
 """A speed is that of so many calls at most, and they count half after this time. So a slow member is tried again."""
 
+FEW_SPEED_CALLS = 5
+"""With so many calls, half of a measured difference is probably chance."""
+
 LARGEST_SPEED_LOG = 3.0
 """One call counts as at most 20 times as slow or as fast as usual."""
 
@@ -49,6 +53,9 @@ OWN_PART = 0.95
 
 MOST_REPORT_BYTES = 60_000
 """A balancer takes requests of 64 KB. Calls that do not fit wait for the next report."""
+
+_BY_SPEED = attrgetter("likely_speed_log", "used_as")
+_BY_USE = attrgetter("used_as")
 
 _MASK = 2**64 - 1
 _MIXER = 0x9E3779B97F4A7C15
@@ -63,6 +70,7 @@ class Member:
         "failed",
         "foreign_calls",
         "is_local",
+        "likely_speed_log",
         "location",
         "other_load",
         "row",
@@ -103,6 +111,8 @@ class Member:
         self.slowness = 1.0
         self.speed_log = 0.0
         self.speed_calls = 0.0
+        self.likely_speed_log = 0.0
+        """The same, but nearer to 0 the fewer calls there were."""
 
     def note_speed(self, log_ratio: float) -> None:
         """Take the logarithm of a call's duration, compared with the usual one of its method."""
@@ -116,6 +126,7 @@ class Member:
         self.speed_calls *= factor
         is_clear = (abs(self.speed_log) - SPEED_MARGIN) * math.sqrt(self.speed_calls) > SPEED_DOUBT
         self.slowness = math.exp(self.speed_log) if is_clear else 1.0
+        self.likely_speed_log = self.speed_log * self.speed_calls / (self.speed_calls + FEW_SPEED_CALLS)
 
 
 class Choice:
@@ -197,7 +208,7 @@ class Choice:
                 by_load, shares = near, {each: share for each, share in shares.items() if each.is_local}
         drawn = draw_member(shares, others=len(by_load), chance=self._random.random()) if shares else None
         best = self._find_least_loaded(by_load)
-        return best if drawn is None or self._count_calls(drawn) > self._count_calls(best) + 1 else drawn
+        return best if drawn is None or self._count_calls(drawn) > self._count_calls(best) else drawn
 
     def start(self, location: ServiceLocation) -> Member:
         """Count a call at a location, which need not be listed. `end` must follow."""
@@ -266,7 +277,7 @@ class Choice:
         self._take_loads(listed)
 
     def renew(self, now: float) -> None:
-        """Let time pass, and renew the claims in the host's table. Call this about once a second."""
+        """Let time pass, and renew the claims in the host's table. Call this every few seconds."""
         at, started = self._renewed or (now, self._started)
         self._renewed = now, self._started
         by_address = {each.location.address: each for each in self.listed}
@@ -335,13 +346,19 @@ class Choice:
         return SUSPECT_AFFINITY if member in self._ejections.suspects else 1.0
 
     def _find_least_loaded(self, members: Sequence[Member]) -> Member:
-        """Return the member at which a call would end first; of equal ones, the least recently used."""
+        """Return the member at which a call would end first.
+
+        Of equal ones, a busy service takes the one that seems faster, which costs nothing if that is chance. A quiet
+        one takes the least recently used, so that all get calls.
+        """
         if len(members) > COMPARED_MEMBERS:
             first = self._random.randrange(len(members))
             members = [members[(first + step) % len(members)] for step in range(COMPARED_MEMBERS)]
-        return min(
-            members, key=lambda each: ((self._count_calls(each) / each.weight + 1) * each.slowness, each.used_as)
-        )
+        counts = [self._count_calls(each) for each in members]
+        costs = [(count / each.weight + 1) * each.slowness for each, count in zip(members, counts, strict=True)]
+        least = min(costs)
+        equal = [each for each, cost in zip(members, costs, strict=True) if cost == least]
+        return min(equal, key=_BY_SPEED if 2 * sum(counts) > len(members) else _BY_USE)
 
     def _is_full(self, member: Member) -> bool:
         return max(self._count_host_calls(member) + (member.foreign_calls or 0), member.other_load) >= member.capacity

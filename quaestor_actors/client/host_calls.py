@@ -4,7 +4,7 @@ A process that saw only its own calls would send one to a member that another pr
 one user share a small table for each service: a row for each member, and a column for each process.
 
 There are no locks, so no process waits for another. Each writes only its own column, and renews its claims and its
-whole column about once a second. That repairs whatever a race has broken, and clears the columns of dead processes.
+whole column every few seconds. That repairs whatever a race has broken, and clears the columns of dead processes.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ SHARED_MEMBERS = 192
 MOST_CALLS = 255
 """A cell is one byte."""
 
-DEAD_AFTER_MS = 4_000
+DEAD_AFTER_MS = 6_000
 """A column or a row that nobody has renewed for this long is free."""
 
 ABANDONED_AFTER_S = 3600

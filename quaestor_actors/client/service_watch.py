@@ -30,7 +30,8 @@ from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcS
 from quaestor_actors.serving.tracing import past_interceptors
 
 HOLD_S = 1.0
-"""A balancer answers after this time if nothing changes."""
+LONGEST_HOLD_S = 3.0
+"""If nothing changes, a balancer answers after a time between these."""
 
 IDLE_S = 10.0
 """The thread ends after this time without a call."""
@@ -274,7 +275,9 @@ class ServiceWatch:
         if began < self._discovers_until:
             self._discover(stub, timeout_s, on_answer)
             return
-        call = stub.PollService.future(self._make_request(version), timeout=timeout_s + (HOLD_S if version else 0.0))
+        call = stub.PollService.future(
+            self._make_request(version), timeout=timeout_s + (LONGEST_HOLD_S if version else 0.0)
+        )
         call.add_done_callback(lambda _: self._wake.set())
         if version:
             self._urgent_at = max(began + URGENT_GAP_S, self._urgent_debt_until - URGENT_REPORTS * URGENT_EVERY_S)

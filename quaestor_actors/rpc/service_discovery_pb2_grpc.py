@@ -82,7 +82,7 @@ class ServiceDiscoveryGrpcServicer(object):
 
     def PollService(self, request, context):
         """For clients that choose a location by themselves: takes the results of their calls, and returns the locations of a
-        service. The answer comes when they differ from the version in the request, or after a second.
+        service. The answer comes when they differ from the version in the request, or after 1 to 3 seconds.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

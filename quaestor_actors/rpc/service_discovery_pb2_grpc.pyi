@@ -141,7 +141,7 @@ class ServiceDiscoveryGrpcStub(typing.Generic[_ServiceDiscoveryGrpcDiscoverServi
 
     PollService: _ServiceDiscoveryGrpcPollServiceType
     """For clients that choose a location by themselves: takes the results of their calls, and returns the locations of a
-    service. The answer comes when they differ from the version in the request, or after a second.
+    service. The answer comes when they differ from the version in the request, or after 1 to 3 seconds.
     """
 
 ServiceDiscoveryGrpcAsyncStub: typing_extensions.TypeAlias = ServiceDiscoveryGrpcStub[
@@ -195,7 +195,7 @@ class ServiceDiscoveryGrpcServicer(metaclass=abc.ABCMeta):
         context: _ServicerContext,
     ) -> typing.Union[quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse, collections.abc.Awaitable[quaestor_actors.rpc.service_discovery_pb2.PollServiceResponse]]:
         """For clients that choose a location by themselves: takes the results of their calls, and returns the locations of a
-        service. The answer comes when they differ from the version in the request, or after a second.
+        service. The answer comes when they differ from the version in the request, or after 1 to 3 seconds.
         """
 
 def add_ServiceDiscoveryGrpcServicer_to_server(servicer: ServiceDiscoveryGrpcServicer, server: typing.Union[grpc.Server, grpc.aio.Server]) -> None: ...

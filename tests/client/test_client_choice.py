@@ -72,6 +72,16 @@ def test__member_that_is_clearly_slower__gets_calls_only_under_load_and_is_tried
     assert slow.slowness == 1
 
 
+def test__member_that_seems_faster__wins_ties_only_while_the_service_is_busy():
+    choice = choice_of({}, {}, {})
+    fast = choice.listed[0]
+    fast.note_speed(-0.5)
+    assert len({call(choice) for _ in range(3)}) == 3
+    for _ in range(3):
+        start(choice)
+    assert {call(choice) for _ in range(3)} == {fast.location.port}
+
+
 def test__method_that_becomes_slow__is_noticed_within_some_calls():
     question, pace = Pace(), Pace()
     question.took(0.0005)

@@ -82,7 +82,7 @@ class Discovery(Protocol):
         ...
 
     def poll(self, request: service_discovery_pb2.PollServiceRequest, reply: Callable[[bytes], None]) -> None:
-        """Take a request of `PollService` on the loop, and reply within a second."""
+        """Take a request of `PollService` on the loop, and reply within a few seconds."""
         ...
 
 

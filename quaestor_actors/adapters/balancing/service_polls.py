@@ -16,7 +16,9 @@ from quaestor_actors.core.xds.names import resource_name
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, PollServiceResponse
 
 HOLD_S = 1.0
-"""The longest time for which a request waits. The next one brings the client's next report."""
+QUIET_HOLD_S = 3.0
+"""The longest time for which a request waits; the next one brings the client's next report. The second is for a service
+of which nobody needs current loads: each request costs a Python client as much as several calls."""
 
 REUSE_S = 0.05
 """The loads in a response are good enough for other clients for this long."""
@@ -27,6 +29,7 @@ Reply = Callable[[bytes], None]
 class _Response(NamedTuple):
     version: str
     encoded: bytes
+    hold_s: float
 
 
 class ServicePolls:
@@ -60,7 +63,7 @@ class ServicePolls:
         if (response := self._find_response(service)).version != request.version:
             reply(response.encoded)
             return
-        timer = asyncio.get_running_loop().call_later(HOLD_S, self._release, service, reply)
+        timer = asyncio.get_running_loop().call_later(response.hold_s, self._release, service, reply)
         self._waiting.setdefault(service, {})[reply] = request.version, timer
 
     def refresh(self, services: Iterable[Service]) -> None:
@@ -135,4 +138,6 @@ class ServicePolls:
                 member.running = load.current_requests
             if load.started_requests is not None:
                 member.started = load.started_requests
-        return _Response(message.version, message.SerializeToString())
+        has_loads = any(each.reports_load or each.HasField("load_rate") for each in message.members)
+        is_quiet = not (has_loads or shares or spec.same_host_first or spec.request_capacity)
+        return _Response(message.version, message.SerializeToString(), QUIET_HOLD_S if is_quiet else HOLD_S)
