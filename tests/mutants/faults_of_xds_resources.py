@@ -5,6 +5,7 @@ from __future__ import annotations
 from mutants.planting import Fault
 
 _REAL = ("tests/xds/test_real_clients.py",)
+_BALANCING = ("tests/xds/test_real_balancing.py",)
 
 FAULTS_OF_XDS_RESOURCES = (
     Fault(
@@ -20,5 +21,26 @@ FAULTS_OF_XDS_RESOURCES = (
         old="        group.load_balancing_weight.value = locality.weight\n",
         new="",
         tests=_REAL,
+    ),
+    Fault(
+        name="xds resources: clients report no calls",
+        file="adapters/xds/resources.py",
+        old="        found.lrs_server.self.SetInParent()\n",
+        new="        pass\n",
+        tests=_BALANCING,
+    ),
+    Fault(
+        name="xds resources: weights move the keys of affinity",
+        file="core/xds/localities.py",
+        old="    if service.spec.affinity_key is not None:\n        # Each change",
+        new="    if False:\n        # Each change",
+        tests=_BALANCING,
+    ),
+    Fault(
+        name="xds resources: a failing member on the client's host keeps all calls",
+        file="adapters/xds/control_plane.py",
+        old="find_failing(members, calls).union(",
+        new="set().union(",
+        tests=_BALANCING,
     ),
 )

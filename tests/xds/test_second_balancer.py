@@ -19,17 +19,16 @@ from support.waiting import wait_until
 from support.xds_callers import Callers, bootstrap_of, run_go_call
 from support.xds_members import SERVICES, run_stock_member
 
+from quaestor_actors.core.location import join_address
 from quaestor_actors.core.spec import XdsSpec
 
-NAME = "balancers.test"
 
-
-def resolving(addresses: tuple[str, ...], folder: Path) -> list[str]:
-    """Return a prefix for commands that find these addresses under `NAME`."""
+def resolving(names: dict[str, str], folder: Path) -> list[str]:
+    """Return a prefix for commands that find these addresses under their names."""
     if subprocess.run(["unshare", "--mount", "true"], capture_output=True, check=False).returncode:
         pytest.skip("no mount namespaces here")
     hosts = folder / "hosts"
-    hosts.write_text("".join(f"{address} {NAME}\n" for address in addresses))
+    hosts.write_text("".join(f"{address} {name}\n" for address, name in names.items()))
     return ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', str(hosts)]
 
 
@@ -47,31 +46,33 @@ def has_ipv6() -> bool:
         ("ipv4", "python"),
         pytest.param("ipv4", "node envoy", marks=pytest.mark.long),
         pytest.param("ipv6", "python node envoy", marks=pytest.mark.long),
-        pytest.param("name", "python node envoy go", marks=pytest.mark.long),
-        pytest.param("tls", "python envoy go", marks=pytest.mark.long),
+        pytest.param("one name", "python node envoy go", marks=pytest.mark.long),
+        pytest.param("one name, tls", "python envoy go", marks=pytest.mark.long),
+        pytest.param("two names, tls", "envoy", marks=pytest.mark.long),
     ],
 )
 def test__running_client__follows_the_second_balancer(form: str, languages: str, tmp_path: Path) -> None:
     if form == "ipv6" and not has_ipv6():
         pytest.skip("no IPv6 here")
     addresses, port = ("127.0.0.1", "::1" if form == "ipv6" else "127.0.0.2"), free_port()
+    names = dict(zip(addresses, ("a.test", "a.test" if "one name" in form else "b.test"), strict=True))
     keys: dict[str, Any] = {"xds": {"port": port}}
-    settings: dict[str, Any] = {"xds": XdsSpec(port=port)}
-    if form == "tls":
+    settings: dict[str, dict[str, Any]] = {address: {"xds": XdsSpec(port=port)} for address in addresses}
+    if "tls" in form:
         authority = Authority(tmp_path)
-        certificate, key = authority.issue(NAME)
-        keys |= {"certificate": certificate, "privateKeyFile": key, "caCertificateFile": authority.root_file}
-        settings |= {"certificate": certificate, "private_key_file": key}
-    has_name = form in {"name", "tls"}
-    prefix = resolving(addresses, tmp_path) if has_name else []
-    named = [NAME] if has_name else [f"[{each}]" if ":" in each else each for each in addresses]
+        for address, name in names.items():
+            certificate, key = authority.issue(name)
+            keys |= {"certificate": certificate, "privateKeyFile": key, "caCertificateFile": authority.root_file}
+            settings[address] |= {"certificate": certificate, "private_key_file": key}
+    prefix = resolving(names, tmp_path) if "name" in form else []
+    named = sorted(set(names.values())) if prefix else [join_address(each, port) for each in addresses]
     bootstrap = partial(bootstrap_of(tmp_path, **keys), *(f"--address={each}" for each in named))
 
     with ExitStack() as stack:
         old, new = (stack.enter_context(run_stock_member()) for _ in range(2))
 
         def start_balancer(address: str, member_port: int) -> RunningBalancer:
-            balancer = stack.enter_context(closing(RunningBalancer(host_name=address, **settings)))
+            balancer = stack.enter_context(closing(RunningBalancer(host_name=address, **settings[address])))
             balancer.register(*(registration(member_port, service=each) for each in SERVICES))
             return balancer
 
