@@ -273,14 +273,17 @@ class ControlPlane:
             return
         self._note_demand()
         now = self._loop.time()
-        changed = {key for key, service in self._view().services.items() if self._weights.adjust(service, now=now)}
-        for service in self._services.known.values():
-            changed.update(
-                (member.location.scope, member.location.service_name)
+        for locations in self._view().services.values():
+            self._weights.adjust(locations, now=now)
+        self.refresh(
+            {
+                (location.scope, location.service_name)
+                for service in self._services.known.values()
                 for member in service.members
-                if member.orca_weight != self._traffic.find_orca_weight(member.location)
-            )
-        self.refresh(changed)
+                if member.weight != self._weights.of(location := member.location)
+                or member.orca_weight != self._traffic.find_orca_weight(location)
+            }
+        )
 
 
 def _reports_orca(entry: LiveEntry) -> bool:
