@@ -54,6 +54,10 @@ class Tries:
         else:
             self._begin()
 
+    def __repr__(self) -> str:
+        """Describe the present try, as gRPC does."""
+        return "<call that waits for a location>" if self._call is None else repr(self._call)
+
     @property
     def has_ended(self) -> bool:
         """Whether the last try has ended."""
@@ -198,6 +202,11 @@ class BalancedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-
 
     def __del__(self) -> None:
         self._tries.cancel()
+
+    def __repr__(self) -> str:
+        return repr(self._tries)
+
+    __str__ = __repr__
 
     def __iter__(self) -> Iterator[Any]:
         """Return the stream itself."""

@@ -13,7 +13,7 @@ from operator import attrgetter
 
 from quaestor_actors.client.host_calls import HostCalls
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.core.balancing.ejection import FAILURE, SUCCESS, Ejections, draw_member
+from quaestor_actors.core.balancing.ejection import AFFINITY_MARGIN, FAILURE, MARGIN, SUCCESS, Ejections, draw_member
 from quaestor_actors.rpc.service_discovery_pb2 import CallCountsMsg, MemberMsg, PollServiceResponse
 
 COMPARED_MEMBERS = 32
@@ -254,6 +254,7 @@ class Choice:
     def take_answer(self, answer: PollServiceResponse, local_hosts: Container[str], now: float) -> None:
         """Take the members that a balancer lists, and which of their hosts are this one."""
         self.affinity_key, self._same_host_first = answer.affinity_key, answer.same_host_first
+        self._ejections.margin = AFFINITY_MARGIN if self.affinity_key else MARGIN
         self._has_own_ranking = answer.has_own_ranking
         self._report_loads = all(each.reports_load for each in answer.members)
         listed: dict[Member, MemberMsg] = {}
@@ -280,6 +281,7 @@ class Choice:
         """Let time pass, and renew the claims in the host's table. Call this every few seconds."""
         at, started = self._renewed or (now, self._started)
         self._renewed = now, self._started
+        self._ejections.advance(now)
         by_address = {each.location.address: each for each in self.listed}
         running = ((address, by_address[address].running) for address in sorted(by_address))
         rows, others_started = self._host_calls.renew(running, started=self._started)

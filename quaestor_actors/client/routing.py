@@ -261,7 +261,7 @@ class Router(Generic[C]):
                 raise ValueError("Cannot invoke RPC on closed channel!")
             attempts.check_deadline(now)
             self.watch.use(now)
-            location = self._preference.get(now)
+            location = None if self.watch.choice.affinity_key else self._preference.get(now)
             if location is None or location in attempts.failed:
                 try:
                     location = yield from self._find(attempts)
@@ -365,5 +365,6 @@ class Router(Generic[C]):
 
 def _find_value(metadata: Iterable[tuple[str, Any]] | None, key: str) -> bytes | None:
     """Return the values of a key, joined as gRPC does for its own hashing; None: there are none."""
-    values = [value.encode() if isinstance(value, str) else value for name, value in metadata or () if name == key]
+    names = key, key.encode()
+    values = [value.encode() if isinstance(value, str) else value for name, value in metadata or () if name in names]
     return b",".join(values) if values else None

@@ -45,3 +45,5 @@ class CountedCalls(Crossing):
     """The same of the calls for which the location is ejected; None: it is not."""
     is_from_server: bool = False
     """All balancers count the same calls. Otherwise each host counts those of its own clients."""
+    has_affinity: bool = False
+    """The members of the service get different kinds of calls."""

@@ -44,6 +44,7 @@ class LoadReportResponse(google.protobuf.message.Message):
     STARTED_REQUESTS_FIELD_NUMBER: builtins.int
     REPORTS_ORCA_FIELD_NUMBER: builtins.int
     FAILED_REQUESTS_FIELD_NUMBER: builtins.int
+    ANSWERED_REQUESTS_FIELD_NUMBER: builtins.int
     timestamp_ticks: builtins.int
     """When the content last changed, in ticks of 100 ns since 0001-01-01 UTC; 0 means never."""
     known_load_rate: builtins.float
@@ -55,7 +56,11 @@ class LoadReportResponse(google.protobuf.message.Message):
     reports_orca: builtins.bool
     """Whether each response to a client carries an ORCA report, by which gRPC's own clients weight the servers."""
     failed_requests: builtins.int
-    """Those of the started requests that have failed, and not because of their client. Unset: not counted."""
+    """Requests since the start that have failed, and not because of their client; also those whose deadline has passed,
+    even if they still run. Unset: not counted.
+    """
+    answered_requests: builtins.int
+    """Requests since the start that have got any other answer. A cancelled request counts in neither."""
     @property
     def server_stats(self) -> Global___ServerStats: ...
     def __init__(
@@ -67,9 +72,10 @@ class LoadReportResponse(google.protobuf.message.Message):
         started_requests: builtins.int | None = ...,
         reports_orca: builtins.bool | None = ...,
         failed_requests: builtins.int | None = ...,
+        answered_requests: builtins.int = ...,
     ) -> None: ...
     def HasField(self, field_name: typing.Literal["_failed_requests", b"_failed_requests", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "failed_requests", b"failed_requests", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests"]) -> builtins.bool: ...
-    def ClearField(self, field_name: typing.Literal["_failed_requests", b"_failed_requests", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "failed_requests", b"failed_requests", "known_load_rate", b"known_load_rate", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests", "timestamp_ticks", b"timestamp_ticks"]) -> None: ...
+    def ClearField(self, field_name: typing.Literal["_failed_requests", b"_failed_requests", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "answered_requests", b"answered_requests", "failed_requests", b"failed_requests", "known_load_rate", b"known_load_rate", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests", "timestamp_ticks", b"timestamp_ticks"]) -> None: ...
     @typing.overload
     def WhichOneof(self, oneof_group: typing.Literal["_failed_requests", b"_failed_requests"]) -> typing.Literal["failed_requests"] | None: ...
     @typing.overload

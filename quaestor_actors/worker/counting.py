@@ -8,10 +8,10 @@ from typing import Any, Protocol
 import grpc
 
 from quaestor_actors.rpc import load_reporting_pb2, process_admin_pb2
-from quaestor_actors.serving.server_errors import SERVER_ERRORS
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import ORCA_SERVICE, OrcaTrailer
 from quaestor_actors.worker.own_threads import OnThreads, threads_of
+from quaestor_actors.worker.results import CallResult
 
 CONTROL_PACKAGES = ("grpc.health.", "grpc.reflection.", "grpc.channelz.")
 """gRPC's own services."""
@@ -75,8 +75,12 @@ class CountRequests(grpc.ServerInterceptor):
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """Count a request until its method returns."""
         handler = continuation(handler_call_details)
-        if handler is None or not self._methods.has(handler_call_details.method):
+        if not self._methods.has(handler_call_details.method):
             return handler
+        if handler is None:
+            # gRPC answers with UNIMPLEMENTED.
+            self._load.add_failure()
+            return None
         return counted(handler, _ReportedCount(self._load, self._trailer))
 
 
@@ -109,6 +113,9 @@ class Count:
         self._is_over = True
         self._counter.end_request()
 
+    def begin_call(self, _context: grpc.ServicerContext) -> None:
+        """Take that the request's method begins."""
+
     def end_call(self, _context: grpc.ServicerContext, *, has_raised: bool) -> None:  # noqa: ARG002 - for subclasses
         """Stop counting the request, because its method has returned or raised."""
         self.end()
@@ -124,6 +131,13 @@ class _ReportedCount(Count):
         super().__init__(load)
         self._load = load
         self._trailer = trailer
+        self._result: CallResult | None = None
+
+    def begin_call(self, context: grpc.ServicerContext) -> None:
+        result = self._result = CallResult(self._load, context.time_remaining())
+        # A method that hangs never ends its call.
+        if result.has_deadline and not context.add_callback(result.count_departure):
+            result.count_departure()
 
     def end_call(self, context: grpc.ServicerContext, *, has_raised: bool) -> None:
         try:
@@ -133,8 +147,8 @@ class _ReportedCount(Count):
             # An interceptor of the service has brought a context of its own, and these two methods are experimental.
             self.end()
             return
-        if code in SERVER_ERRORS or (has_raised and code is None):
-            self._load.add_failure()
+        if self._result is not None and context.is_active():
+            self._result.count_status(grpc.StatusCode.UNKNOWN if has_raised and code is None else code)
         self.end()
         if report := self._trailer():
             context.set_trailing_metadata((*(metadata or ()), *report))
@@ -150,6 +164,7 @@ def _answer(behaviour: Callable[..., Any], count: Count) -> Callable[..., Any]:
     def answer(request: Any, context: grpc.ServicerContext) -> Any:
         has_raised = False
         try:
+            count.begin_call(context)
             return behaviour(request, context)
         except Exception:
             has_raised = True
@@ -165,6 +180,7 @@ def _stream(behaviour: Callable[..., Any], count: Count) -> Callable[..., Any]:
         # gRPC drops the generator of a cancelled stream, which closes it and runs `finally`.
         has_raised = False
         try:
+            count.begin_call(context)
             yield from behaviour(request, context)
         except Exception:
             has_raised = True

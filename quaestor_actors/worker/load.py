@@ -74,6 +74,7 @@ class ServiceLoad:
         self._capacity = request_capacity
         self._current = current_requests
         self._started = 0
+        self._answered = 0
         self._meter = ThroughputMeter()
         self.reports_orca = False
         """Whether each response to a client carries the load by ORCA. `CountRequests` sets it."""
@@ -156,6 +157,14 @@ class ServiceLoad:
         """Tell that a request failed, and not because of its client; `end_request` counts it as ended."""
         with self._lock:
             self._meter.failed += 1
+            # The request may never end.
+            listeners = self._touch()
+        _tell(listeners)
+
+    def add_answer(self) -> None:
+        """Tell that a request has ended with OK, or with an error of its client. `CountRequests` calls this."""
+        with self._lock:
+            self._answered += 1
 
     @contextmanager
     def request(self) -> Iterator[None]:
@@ -248,8 +257,9 @@ class ServiceLoad:
                 ),
                 started_requests=self._started,
                 reports_orca=self.reports_orca,
-                # A service that only uses `request` does not count its failures. Its clients do.
-                failed_requests=self._meter.failed if self.reports_orca or self._meter.failed else None,
+                # Without `CountRequests`, its clients count the results.
+                failed_requests=self._meter.failed if self.reports_orca else None,
+                answered_requests=self._answered,
             )
 
 

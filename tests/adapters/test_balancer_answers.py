@@ -158,7 +158,7 @@ def test__scope_and_service__match_exactly(start: Start) -> None:
         assert running.all(scope="other") == running.all("Work") == running.top("Worker2") == []
 
 
-def test__location_without_usable_load__is_withheld_with_the_reason(start: Start) -> None:
+def test__location_without_usable_load__is_not_ranked_and_has_the_reason(start: Start) -> None:
     running = start(response_timeout_s=0.5)
     release = threading.Event()
 
@@ -179,22 +179,25 @@ def test__location_without_usable_load__is_withheld_with_the_reason(start: Start
         servers = {"silent": silent, "slow": slow, "full": full, "faulty": faulty}
         running.register(*(registration(server.port) for server in servers.values()))
         for name, server in servers.items():
-            reasons[name] = running.expect_withheld(registration(server.port))
+            expect = running.expect_offered if name in {"silent", "faulty"} else running.expect_withheld
+            expect(registration(server.port))
+            reasons[name] = running.status_of(registration(server.port)).reason
         assert sorted(running.all()) == sorted([silent.port, faulty.port])
         assert running.top() == []
         release.set()
-    named = "only DiscoverServices returns it: "
+    named = "DiscoverTopServices leaves it out: "
     assert reasons["silent"] == f"{named}the server does not implement Quaestor.LoadReporting.LoadReportingGrpc"
     assert reasons["slow"] == "no load report within 0.5 s"
     assert reasons["full"] == "its request capacity is 0"
     assert reasons["faulty"].startswith(f"{named}ReportLoad failed: UNKNOWN")
 
 
-def test__service_that_is_not_monitored__is_withheld_with_the_reason(start: Start) -> None:
+def test__service_that_is_not_monitored__is_offered_without_a_rank(start: Start) -> None:
     running = start()
     with TinyServer(report_load=load_response) as server:
         server.set("Other", SERVING)
         other = registration(server.port, service="Other")
         running.register(other)
-        reason = running.expect_withheld(other)
-    assert reason == 'only DiscoverServices returns it: the server does not report the load of service "Other"'
+        running.expect_offered(other)
+        reason = running.status_of(other).reason
+    assert reason == 'DiscoverTopServices leaves it out: the server does not report the load of service "Other"'

@@ -34,7 +34,7 @@ def start(stack, servers, **service):
     stack.callback(running.close)
     registrations = [registration(server.port) for server in servers]
     running.register(*registrations)
-    running.expect_usable(*registrations)
+    running.expect_offered(*registrations)
     stub = ServiceDiscoveryGrpcStub(stack.enter_context(grpc.insecure_channel(f"127.0.0.1:{running.port}")))
 
     def poll(**fields):
@@ -75,7 +75,9 @@ def test__server_that_reports_failures__comes_last_although_it_is_idle(stack):
     def report(name, *, running):
         calls[name] += 10
         response = load_response(capacity=4, current=running)
-        response.started_requests, response.failed_requests = calls[name], calls[name] * (name == "broken")
+        response.answered_requests, response.failed_requests = (
+            (0, calls[name]) if name == "broken" else (calls[name], 0)
+        )
         return response
 
     broken = stack.enter_context(TinyServer(report_load=partial(report, "broken", running=0)))

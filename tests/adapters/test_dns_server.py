@@ -73,8 +73,7 @@ def test__grpc_servers__the_least_loaded_is_first_and_those_that_do_not_serve_ar
     ):
         servers = [registration(each.port) for each in (busy, idle, without_load)]
         asked.running.register(*servers)
-        asked.running.expect_offered(*servers[:2])
-        asked.running.expect_withheld(servers[2])
+        asked.running.expect_offered(*servers)
         for by_tcp in (False, True):
             found = asked.ports("Worker", by_tcp=by_tcp)
             assert found[0] == idle.port

@@ -28,7 +28,7 @@ def main() -> None:
         if request is not None:
             registered = [registration(port, incarnation=incarnation) for port, incarnation in request]
             running.register(*registered)
-            running.expect_usable(*registered)
+            running.expect_offered(*registered)
         _say(running.balancer.status().requests_answered)
     running.close()
 

@@ -321,10 +321,11 @@ def test__closed__behaves_like_grpc_s_own_channel(make_field: Any) -> None:
         assert channel.get_state() is grpc.ChannelConnectivity.IDLE
         await channel.channel_ready()
         assert channel.get_state() is grpc.ChannelConnectivity.READY
-        async with channel:
-            await channel.unary_unary("/Echo/UnaryUnary")(b"a", timeout=DEADLINE_S)
+        call = channel.unary_unary("/Echo/UnaryUnary")(b"a", timeout=DEADLINE_S)
+        await channel.close(grace=DEADLINE_S)
+        assert await call == field.workers[0].answer("a")
         assert channel.get_state() is grpc.ChannelConnectivity.SHUTDOWN
-        with pytest.raises((grpc.aio.UsageError, ValueError)):
+        with pytest.raises(grpc.aio.UsageError):
             await channel.unary_unary("/Echo/UnaryUnary")(b"a", timeout=DEADLINE_S)
 
     run(field.addresses, story)

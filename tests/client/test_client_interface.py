@@ -75,6 +75,7 @@ def test__futures_streams_and_errors__have_every_method_of_grpc_s_own(make_field
                 list(call)
             assert {name for name in dir(own) if not name.startswith("_")} <= set(dir(call))
             assert all(isinstance(call, each) for each in (grpc.Call, grpc.Future, grpc.RpcError))
+            assert call.code().name in str(call)
             status = call.code(), call.details(), call.initial_metadata(), call.trailing_metadata()
             return status, call.exception() is None, call.done(), call.running(), call.is_active(), call.cancel()
 

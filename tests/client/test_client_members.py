@@ -94,7 +94,7 @@ def test__errors_of_callers_and_of_all_members__eject_none(make_field, connect):
 
 def test__affinity__keeps_a_value_at_one_member_until_that_is_full_or_fails(make_field, connect):
     field = make_field(workers=3, is_stock=True, affinity_key="user", request_capacity=2)
-    channel, other = connect(field.addresses), connect(field.addresses)
+    channel, other = connect(field.addresses), connect(field.addresses, stick_s=3600)
     homes = {user: channel.call(metadata=(("user", user),)) for user in map(str, range(40))}
     assert {user: other.call(metadata=(("user", user),)) for user in homes} == homes
     assert len(set(homes.values())) == 3

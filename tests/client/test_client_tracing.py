@@ -135,3 +135,15 @@ def test__stream_of_responses__can_still_be_cancelled_and_asked(make_field: Any,
         assert stream.cancel()
         assert stream.code() is grpc.StatusCode.CANCELLED
     assert "/Echo/UnaryStream" not in traces.names()
+
+
+def test__asyncio_stream_that_fails_before_its_first_message__raises(make_field: Any, traces: Traces) -> None:
+    async def call() -> None:
+        async with aio.Balancers(addresses) as balancers, aio.balanced_channel("Worker", balancers) as channel:
+            async for _ in channel.unary_stream("/Echo/UnaryStream")(b"fault", timeout=DEADLINE_S):
+                pass
+
+    addresses = make_field(workers=1).addresses
+    with pytest.raises(grpc.RpcError, match="faulty"):
+        asyncio.run(call())
+    assert "/Echo/UnaryStream" in traces.names()

@@ -32,6 +32,7 @@ class Balancers:
         self.totals = defaultdict[tuple[str, str], Calls](Calls)
         self.watch, self.now = Watch(), 100.0
         self.failure = ""
+        self.has_affinity = False
         self._is_from_server = is_from_server
         self.look()
 
@@ -49,6 +50,7 @@ class Balancers:
                 total=self.totals[source, address],
                 ejected_for=(5, 5) if address in ejected else None,
                 is_from_server=self._is_from_server,
+                has_affinity=self.has_affinity,
             )
             for source in self.sources
             for address in ("old:1", "new:1")
@@ -108,8 +110,58 @@ def test__good_hours_of_a_canary__do_not_hide_its_failures() -> None:
     assert balancers.failure
 
 
+def test__shared_port__the_agent_waits_for_calls_of_the_first_new_process_alone() -> None:
+    balancers = Balancers()
+    doubts = []
+    for version in (Version.BOTH, Version.NEW_SOON, Version.NEW):
+        balancers.add("a1", old=GOOD, new=GOOD)
+        balancers.look(NEW._replace(version=version))
+        doubts.append(balancers.has_doubt)
+    assert doubts == [False, True, True]
+    balancers.run(2)
+    balancers.look(NEW._replace(version=Version.NEW_SOON, incarnation=3))
+    assert not balancers.has_doubt
+
+
+def test__shared_port__an_ejection_that_begins_with_the_successor_is_its_own() -> None:
+    balancers = Balancers()
+    balancers.look(NEW._replace(version=Version.BOTH))
+    for version in (Version.BOTH, Version.NEW_SOON, *[Version.NEW] * 14):
+        balancers.add("a1", old=GOOD, new=Calls())
+        balancers.look(NEW._replace(version=version), ejected=("new:1",))
+    assert balancers.failure
+
+
+def test__looks_of_a_supervisor_are_lost__the_next_one_waits_for_calls_but_not_for_ever() -> None:
+    balancers = Balancers()
+    balancers.watch = Watch(is_resumed=True)
+    balancers.run(9, new=Calls())
+    assert balancers.has_doubt
+    balancers.run(2, new=Calls())
+    assert not balancers.has_doubt
+
+
+def test__affinity__errors_of_some_sessions_do_not_fail_the_change() -> None:
+    balancers = Balancers()
+    balancers.has_affinity = True
+    balancers.run(20, new=Calls(50, 25))
+    assert (balancers.failure, balancers.has_doubt) == ("", False)
+    balancers.run(60, new=BAD)
+    assert balancers.failure
+
+
+def test__failures_that_only_the_clients_of_one_host_see__count() -> None:
+    balancers = Balancers("a1", "a2", is_from_server=True)
+    for _ in range(4):
+        balancers.add("a1", old=GOOD, new=GOOD)
+        balancers.add("a2", old=GOOD, new=Calls(100, 50))
+        balancers.look()
+    assert balancers.failure
+
+
 def test__shared_port__the_errors_and_the_ejection_of_the_old_process_do_not_count() -> None:
     balancers = Balancers()
+    balancers.watch = Watch()
     for version in (Version.BOTH, Version.BOTH, Version.NEW):
         balancers.add("a1", old=GOOD, new=BAD)
         balancers.look(NEW._replace(version=version), ejected=("new:1",))

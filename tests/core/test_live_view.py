@@ -107,8 +107,9 @@ def test__reports_no_load__is_discovered_but_never_among_the_best() -> None:
     story = Story(one, two)
     story.serve(one, two)
     refusal = LoadFailed(registration=one, reason="not implemented", is_refusal=True)
-    why = "only DiscoverServices returns it: not implemented"
-    assert story.on(refusal) == (LocationWithheld(registration=one, reason=why),)
+    why = "DiscoverTopServices leaves it out: not implemented"
+    assert story.on(refusal) == ()
+    assert story.view.entry(one).reason == why
     assert sorted(story.all()) == [1, 2]
     assert story.top(0) == [2]
     story.on(HealthChanged(registration=one, health=Health.NOT_SERVING, detail="says NOT_SERVING"))

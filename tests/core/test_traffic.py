@@ -36,8 +36,8 @@ def report(traffic, calls, *, running=None, client="c", has_caller_errors=False,
     return traffic.take_client_report(ClientReport(client, SERVICE, calls, running or {}, has_caller_errors), now=now)
 
 
-def count(traffic, location, *, started, failed, running=0):
-    load = LoadReport(request_capacity=2, current_requests=running, started_requests=started, failed_requests=failed)
+def count(traffic, location, *, answered, failed):
+    load = LoadReport(request_capacity=2, current_requests=0, answered_requests=answered, failed_requests=failed)
     return traffic.take_load_report(location, load, now=0.0)
 
 
@@ -58,23 +58,43 @@ def test__failures_that_clients_report__eject_once_and_successes_restore():
     assert not traffic.needs_time
 
 
-def test__server_that_counts_its_failures__is_judged_by_them_alone():
+def test__server_that_counts_its_calls__each_counts_once():
     traffic = traffic_of(ONE)
-    count(traffic, ONE, started=100, failed=50)
-    count(traffic, ONE, started=101, failed=51, running=1)
-    count(traffic, ONE, started=103, failed=51)
-    report(traffic, {ONE: Calls(3, 3)})
+    count(traffic, ONE, answered=50, failed=50)
+    count(traffic, ONE, answered=52, failed=51)
+    report(traffic, {ONE: Calls(3, 1)})
+    report(traffic, {ONE: Calls(3, 3)}, has_caller_errors=True)
     assert (traffic.describe(ONE).total, traffic.counts_failures(ONE)) == (Calls(3, 1), True)
     # A successor on the same port counts from 0.
-    count(traffic, ONE, started=1, failed=0)
-    count(traffic, ONE, started=2, failed=0)
+    count(traffic, ONE, answered=1, failed=0)
+    count(traffic, ONE, answered=2, failed=0)
     assert traffic.describe(ONE).total == Calls(4, 1)
 
 
-def test__counts_with_errors_of_callers__eject_under_affinity_only_if_every_call_fails():
+def test__failures_that_only_clients_see__count_too():
+    traffic = traffic_of(ONE)
+    count(traffic, ONE, answered=0, failed=0)
+    report(traffic, {ONE: Calls(2, 2)})
+    count(traffic, ONE, answered=0, failed=7)
+    assert traffic.describe(ONE).total == Calls(7, 7)
+    # The server's other five were those of a client that reports nothing.
+    report(traffic, {ONE: Calls(3, 3)}, now=6.0)
+    assert traffic.describe(ONE).total == Calls(10, 10)
+
+
+def test__affinity__ejects_only_a_member_that_fails_nearly_all_calls():
     traffic = traffic_of(ONE, TWO, affinity_key="user")
-    assert report(traffic, {ONE: Calls(100, 90), TWO: Calls(100, 0)}, has_caller_errors=True) == []
-    assert report(traffic, {ONE: Calls(100, 100), TWO: Calls(100, 0)}, has_caller_errors=True)
+    assert report(traffic, {ONE: Calls(100, 60), TWO: Calls(100, 0)}) == []
+    assert report(traffic, {ONE: Calls(100, 90), TWO: Calls(100, 0)})
+
+
+def test__service_without_calls_for_a_minute__has_no_ejected_member():
+    traffic = traffic_of(ONE, TWO)
+    report(traffic, {ONE: Calls(20, 20), TWO: Calls(20, 0)})
+    traffic.advance(59.0)
+    assert traffic.describe(ONE).ejection
+    assert [type(each) for each in traffic.advance(60.0)] == [LocationRestored, SharesChanged]
+    assert not traffic.needs_time
 
 
 def test__only_usable_member_is_ejected__it_gets_the_calls():

@@ -49,7 +49,9 @@ class Members:
             self._finish()
             if self.now >= look_at:
                 look_at += PERIOD_S
-                self.changes += self.weights.adjust(self.speeds, now=self.now)
+                before = list(map(self.weights.of, self.speeds))
+                self.weights.adjust(self.speeds, now=self.now)
+                self.changes += before != list(map(self.weights.of, self.speeds))
             chosen = self._next()
             places = self._free_at[chosen]
             done_at = max(self.now, places[0]) + self._random.expovariate(self.speeds[chosen] / 0.1)
@@ -108,7 +110,7 @@ def test__members_that_do_not_count_their_requests__keep_their_capacity_as_weigh
     for second in range(100):
         weights.reported(location(1), report(current=1, started=None), now=second)
         weights.reported(location(2), report(current=2, started=None), now=second)
-    assert not weights.adjust([location(1), location(2)], now=100)
+    weights.adjust([location(1), location(2)], now=100)
     assert weights.of(location(1)) == weights.of(location(2)) == CAPACITY
 
 

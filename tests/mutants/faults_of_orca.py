@@ -9,9 +9,9 @@ _REPORTS = ("tests/worker/test_orca.py",)
 FAULTS_OF_ORCA = (
     Fault(
         name="orca: a member that fails at once looks like a fast one",
-        file="worker/counting.py",
-        old="            self._load.add_failure()\n",
-        new="            pass\n",
+        file="worker/results.py",
+        old="if is_late or code in SERVER_ERRORS:",
+        new="if is_late:",
         tests=_REPORTS,
     ),
     Fault(

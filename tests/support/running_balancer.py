@@ -65,15 +65,6 @@ class RunningBalancer:
         for one in registrations:
             self._expect(one, Offering.OFFERED)
 
-    def expect_usable(self, *registrations: Registration) -> None:
-        """Wait until clients may be sent to all these locations, with or without load reports."""
-
-        def is_usable(one: Registration) -> bool:
-            status = self.status_of(one)
-            return status is not None and (status.standing is Offering.OFFERED or "only Discover" in status.reason)
-
-        wait_until(lambda: all(map(is_usable, registrations)), DEADLINE_S, f"{registrations} to be usable")
-
     def expect_withheld(self, one: Registration) -> str:
         """Wait until the location is withheld, and return the reason."""
         return self._expect(one, Offering.WITHHELD).reason

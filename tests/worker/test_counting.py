@@ -242,12 +242,12 @@ def test__stream_that_is_cancelled_between_two_answers__no_longer_counts(sync_ch
 
 
 @pytest.mark.parametrize("server_kind", ["sync", "aio"])
-def test__unknown_method__is_unimplemented_and_does_not_count(serve: Channels, server_kind: str) -> None:
+def test__unknown_method__is_unimplemented_and_is_no_load(serve: Channels, server_kind: str) -> None:
     gate = Gate()
     with serve(server_kind, gate) as channel:
         method: Any = channel.unary_unary("/test.Gate/Missing")
         assert method.future(b"", timeout=10).code() is grpc.StatusCode.UNIMPLEMENTED
-    assert gate.load.report().timestamp_ticks == 0
+    assert gate.load.report().started_requests == 0
 
 
 def test__health_and_load__do_not_count(sync_channel: Channels) -> None:

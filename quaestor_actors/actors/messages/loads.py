@@ -49,8 +49,9 @@ def merge_loads(addresses: Iterable[str], answers: Mapping[str, Sequence[LoadVie
 
 
 def _merge_location(views: Sequence[LoadView]) -> LoadView:
-    # A server tells every balancer the same, and each client reports to only one.
-    counted = [each for each in views if each.counts_failures][:1] or views
+    # A server tells every balancer the same. Each client reports to only one, which may so know of more failures.
+    from_server = [each for each in views if each.counts_failures]
+    counted = [max(from_server, key=lambda each: round(each.error_rate or 0.0, 1))] if from_server else views
     ejecting = sorted((each for each in views if each.ejected_at is not None), key=lambda each: each.ejected_at or 0.0)
     first = ejecting[0] if ejecting else views[0]
     # An ejected member gets few calls. Beside them, the earlier successes that other balancers have seen would mislead.

@@ -318,4 +318,5 @@ def _report(response: load_reporting_pb2.LoadReportResponse) -> LoadReport:
         started_requests=response.started_requests if response.HasField("started_requests") else None,
         reports_orca=response.reports_orca,
         failed_requests=response.failed_requests if response.HasField("failed_requests") else None,
+        answered_requests=response.answered_requests,
     )

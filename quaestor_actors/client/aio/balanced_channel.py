@@ -16,6 +16,7 @@ from contextvars import ContextVar
 from functools import partial
 from types import TracebackType
 from typing import Any, NamedTuple, Self
+from weakref import WeakSet
 
 import grpc
 
@@ -71,21 +72,22 @@ class _BalancedChannel(grpc.aio.Channel):
         self._router = caller.router
         all_interceptors = [*interceptors, *_make_interceptors(caller)]
         self._entrance = grpc.aio.insecure_channel("localhost:0", interceptors=all_interceptors)
+        self._calls = _Calls()
 
     def unary_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
-        return _Method(self._entrance.unary_unary(method), "unary_unary", serializers, named)
+        return _Method(self._calls, self._entrance.unary_unary(method), "unary_unary", serializers, named)
 
     def unary_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
-        return _Method(self._entrance.unary_stream(method), "unary_stream", serializers, named)
+        return _Method(self._calls, self._entrance.unary_stream(method), "unary_stream", serializers, named)
 
     def stream_unary(self, method: str, *serializers: Any, **named: Any) -> Any:
-        return _Method(self._entrance.stream_unary(method), "stream_unary", serializers, named)
+        return _Method(self._calls, self._entrance.stream_unary(method), "stream_unary", serializers, named)
 
     def stream_stream(self, method: str, *serializers: Any, **named: Any) -> Any:
-        return _Method(self._entrance.stream_stream(method), "stream_stream", serializers, named)
+        return _Method(self._calls, self._entrance.stream_stream(method), "stream_stream", serializers, named)
 
     def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:  # noqa: FBT001, FBT002 - gRPC's signature
-        if self._router.connections.is_closed:
+        if self._calls.is_closed:
             return grpc.ChannelConnectivity.SHUTDOWN
         if try_to_connect:
             self._router.watch.use(time.monotonic())
@@ -102,7 +104,9 @@ class _BalancedChannel(grpc.aio.Channel):
             await self.wait_for_state_change(state)
 
     async def close(self, grace: float | None = None) -> None:
-        await asyncio.gather(*(channel.close(grace) for channel in self._router.connections.take_all()))
+        # Some calls may have no location yet, so the connections do not know all of them.
+        await self._calls.close(grace)
+        await asyncio.gather(*(channel.close() for channel in self._router.connections.take_all()))
         await self._entrance.close()
 
     async def __aenter__(self) -> Self:
@@ -114,22 +118,51 @@ class _BalancedChannel(grpc.aio.Channel):
         await self.close()
 
 
+class _Calls:
+    """The calls of a channel that somebody still refers to."""
+
+    def __init__(self) -> None:
+        self.started = WeakSet[grpc.aio.Call]()
+        self.is_closed = False
+
+    async def close(self, grace_s: float | None) -> None:
+        """Refuse new calls, and cancel those that still run after this time."""
+        self.is_closed = True
+        ends = [_watch_end(call) for call in self.started if grace_s and not call.done()]
+        if ends:
+            await asyncio.wait(ends, timeout=grace_s)
+        for call in list(self.started):
+            call.cancel()
+
+
+def _watch_end(call: grpc.aio.Call) -> asyncio.Future[None]:
+    end = asyncio.get_running_loop().create_future()
+    call.add_done_callback(lambda _: end.set_result(None))
+    return end
+
+
 class _Method:
     """A method of any kind: gRPC's multi-callable."""
 
-    def __init__(self, entrance: Any, kind: str, serializers: tuple[Any, ...], named: dict[str, Any]) -> None:
+    def __init__(
+        self, calls: _Calls, entrance: Any, kind: str, serializers: tuple[Any, ...], named: dict[str, Any]
+    ) -> None:
+        self._calls = calls
         self._entrance = entrance
         self._kind = kind
         self._serializers = serializers
         self._named = named
 
     def __call__(self, *request: Any, compression: grpc.Compression | None = None, **options: Any) -> Any:
+        if self._calls.is_closed:
+            raise grpc.aio.UsageError("Channel is closed.")
         # The call's task copies the context.
         token = _STARTING.set(_Starting(self, compression))
         try:
             call = self._entrance(*request, **options)
         finally:
             _STARTING.reset(token)
+        self._calls.started.add(call)
         timeout_s = options.get("timeout")
         # gRPC leaves this method out of intercepted calls.
         call.time_remaining = partial(_find_remaining, None if timeout_s is None else time.monotonic() + timeout_s)
@@ -201,7 +234,7 @@ class Caller:
             except grpc.aio.AioRpcError as error:
                 if not attempts.may_try_again(error.code(), error.details(), location):
                     # Not the call itself: after `read`, gRPC does not allow iteration.
-                    return ReadAhead(call, [])
+                    return ReadAhead(call, [], error)
             except BaseException:
                 call.cancel()
                 raise

@@ -15,12 +15,15 @@ from quaestor_actors.client.errors import ClientError
 class ReadAhead(grpc.aio.UnaryStreamCall[Any, Any]):
     """A call of which the first message, or the end, has already been read."""
 
-    def __init__(self, call: Any, read: list[Any]) -> None:
-        """Take gRPC's call, and the message if there is one."""
+    def __init__(self, call: Any, read: list[Any], error: grpc.aio.AioRpcError | None = None) -> None:
+        """Take gRPC's call, and the message or else the error. An intercepted call raises its error only once."""
         self._call = call
         self._read = read
+        self._error = error
 
     async def read(self) -> Any:
+        if self._error is not None:
+            raise self._error
         return self._read.pop() if self._read else await self._call.read()
 
     async def __aiter__(self) -> AsyncIterator[Any]:

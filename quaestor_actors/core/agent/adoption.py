@@ -82,8 +82,9 @@ def plan_adoption(
     offered = Trial(goal=MappingProxyType(dict(configured))) if change is None else replace(change, stage=Stage.WAIT)
     on_trial = trial.begin(known.trial, members, offered, now)
     group = replace(known, members=MappingProxyType(members), configured=on_trial.configured, trial=on_trial)
-    if on_trial.number != known.trial.number:
-        group = replace(group, calls=Watch())
+    is_same = on_trial.number == known.trial.number
+    # The settling time may have passed while nobody looked at the calls.
+    group = replace(group, calls=replace(known.calls, is_resumed=bool(on_trial.former)) if is_same else Watch())
     return AdoptionPlan(group=group, duplicates=tuple(duplicates))
 
 

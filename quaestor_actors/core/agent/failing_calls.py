@@ -16,7 +16,14 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from quaestor_actors.core.agent.trial import Trial
-from quaestor_actors.core.balancing.ejection import FEW_FAILURES, FIRST_DELAY_S, Calls, fails_clearly_more
+from quaestor_actors.core.balancing.ejection import (
+    AFFINITY_MARGIN,
+    FEW_FAILURES,
+    FIRST_DELAY_S,
+    MARGIN,
+    Calls,
+    fails_clearly_more,
+)
 from quaestor_actors.core.member.state import Member, MemberState, own_name
 from quaestor_actors.core.offer_question import DEPARTED, MOST_REPLACED, CountedCalls, Place
 
@@ -33,6 +40,11 @@ SILENCE_S = FIRST_DELAY_S + 2 * LATE_S
 
 LONGEST_WAIT_S = 10.0
 """The agent goes on after a doubt has been undecided for so long."""
+
+GAP_WAIT_S = 5.0
+SEEN_CALLS = 20
+"""If the calls of the settling time say nothing, the agent waits for this time, or until a new process has had so many.
+That is so on a shared port, and after a supervisor and its looks were lost."""
 
 REMEMBERED_CALLS = 1_000
 """Earlier calls of a new process fade, so that a canary's good hours do not hide its failures."""
@@ -53,6 +65,8 @@ class Version(Enum):
     NEW = auto()
     BOTH = auto()
     """Two processes share its port, so its calls say nothing about either."""
+    NEW_SOON = auto()
+    """The same, but the new one has taken over, and the old one stops."""
 
 
 class Watched(NamedTuple):
@@ -101,6 +115,11 @@ class Watch:
     """Of the last look, by balancer."""
     comparisons: Mapping[tuple[Place, int], _Comparison] = field(default_factory=lambda: MappingProxyType({}))
     """By location and incarnation."""
+    is_resumed: bool = False
+    """The looks of an earlier supervisor are lost, and there is no new one yet."""
+    waits_until: float = 0.0
+    has_seen_calls: bool = False
+    """A new process has had enough calls, or the wait for them is over."""
 
 
 class _Seen(NamedTuple):
@@ -119,6 +138,7 @@ class _Old(NamedTuple):
     latest: Calls
     former: Calls = _NONE
     """Its last calls, if it is gone."""
+    margin: float = MARGIN
 
 
 def list_processes(change: Trial, everyone: list[Member]) -> list[tuple[Member, Version]]:
@@ -128,10 +148,18 @@ def list_processes(change: Trial, everyone: list[Member]) -> list[tuple[Member, 
     shared = {port for port, count in ports.items() if count > 1}
     former = change.former or {}
     old = [each for each in serving if each.fingerprint == former.get(own_name(each.member_id))]
-    new = sorted(filter(change.is_tried_by, serving), key=lambda each: -each.since)
+    # From its start on, to know whether the location was ejected before.
+    sharing = [each for each in everyone if each.state is MemberState.STARTING and each.port in shared - {None}]
+    new = sorted(filter(change.is_tried_by, (*serving, *sharing)), key=lambda each: -each.since)
+
+    def find_version(process: Member) -> Version:
+        if process.port not in shared:
+            return Version.NEW
+        return Version.NEW_SOON if process.member_id == own_name(process.member_id) else Version.BOTH
+
     return [
         *[(each, Version.OLD) for each in old if each.port not in shared][:MOST_REPLACED],
-        *((each, Version.BOTH if each.port in shared else Version.NEW) for each in new[:MOST_NEW]),
+        *((each, find_version(each)) for each in new[:MOST_NEW]),
     ]
 
 
@@ -156,13 +184,17 @@ def judge(watch: Watch, look: Look, now: float, *, has_stopped_old: bool) -> tup
         if members or has_stopped_old or service in watch.former:
             departed = [Calls(*each.total) for each in by_place.get((service, DEPARTED), ())]
             watch, olds[service] = _follow_old(watch, service, members, departed, now)
+            if any(each.has_affinity for each in look.counted if each.service == service):
+                olds[service] = olds[service]._replace(margin=AFFINITY_MARGIN)
     comparisons: dict[tuple[Place, int], _Comparison] = {}
     failures: dict[Watched, str] = {}
     for each in new:
         key, (service, _) = (each.place, each.incarnation), each.place
         before, found = watch.comparisons.get(key), seen.get(each.place)
-        if each.version is Version.BOTH or (before is None and each.place in watch.totals):
-            comparisons[key] = _Comparison(begins_at=now + LATE_S, inherits_ejection=True)
+        if each.version is not Version.NEW or (before is None and each.place in watch.totals):
+            # An ejection that begins while it shares the port is its own.
+            inherits = (found is None or found.ejected_for is not None) and (before is None or before.inherits_ejection)
+            comparisons[key] = _Comparison(begins_at=now + LATE_S, inherits_ejection=inherits)
         elif found is None or service not in olds:
             comparisons[key] = before or _Comparison()
         else:
@@ -170,12 +202,23 @@ def judge(watch: Watch, look: Look, now: float, *, has_stopped_old: bool) -> tup
             if reason := _find_failure(comparisons[key], olds[service], service, now):
                 failures[each] = reason
     totals = {place: {each.source: Calls(*each.total) for each in found} for place, found in by_place.items()}
-    return replace(watch, totals=MappingProxyType(totals), comparisons=MappingProxyType(comparisons)), failures
+    watch = replace(watch, totals=MappingProxyType(totals), comparisons=MappingProxyType(comparisons))
+    return _wait_for_calls(watch, new, now), failures
+
+
+def _wait_for_calls(watch: Watch, new: list[Watched], now: float) -> Watch:
+    """Return the state with the time until which the agent waits for the first calls that say something."""
+    has_calls = any(watch.latest.values())
+    has_gap = watch.is_resumed or (has_calls and any(each.version is Version.NEW_SOON for each in new))
+    waits_until = now + GAP_WAIT_S if has_gap else watch.waits_until
+    has_enough = any(each.own.ended >= SEEN_CALLS for each in watch.comparisons.values())
+    has_seen_calls = watch.has_seen_calls or has_enough or 0 < waits_until <= now
+    return replace(watch, is_resumed=False, waits_until=waits_until, has_seen_calls=has_seen_calls)
 
 
 def has_doubt(watch: Watch, now: float) -> bool:
     """Return whether the agent has to wait for more calls."""
-    return any(
+    return (now < watch.waits_until and not watch.has_seen_calls) or any(
         each.doubted_at is not None and now < each.doubted_at + LONGEST_WAIT_S for each in watch.comparisons.values()
     )
 
@@ -196,7 +239,9 @@ def _see(counted: list[CountedCalls], before: Mapping[str, Calls]) -> _Seen:
 
     from_server = [each for each in counted if each.is_from_server]
     ejections = (Calls(*each.ejected_for) for each in counted if each.ejected_for is not None)
-    return _Seen(_sum(list_growths(from_server[:1] or counted)), max(ejections, default=None))
+    # Each balancer has the server's own counts, and the further failures that its clients have seen.
+    own = max(list_growths(from_server), key=lambda each: each.failed, default=_NONE)
+    return _Seen(own if from_server else _sum(list_growths(counted)), max(ejections, default=None))
 
 
 def _follow_old(
@@ -247,25 +292,25 @@ def _compare(before: _Comparison, seen: _Seen, old: _Old, now: float) -> _Compar
     return replace(after, later=after.later.plus(seen.calls)) if now >= after.doubted_at + LATE_S else after
 
 
-def _is_higher(own: Calls, others: Calls) -> bool:
-    return fails_clearly_more(own, others, evidence=0.0)
+def _is_higher(own: Calls, others: Calls, margin: float) -> bool:
+    return fails_clearly_more(own, others, evidence=0.0, margin=margin)
 
 
 def _is_doubtful(comparison: _Comparison, old: _Old) -> bool:
     own = comparison.own
-    if not _is_higher(own, old.latest):
+    if not _is_higher(own, old.latest, old.margin):
         # The old version may have begun to fail a moment ago.
         return False
-    has_evidence = fails_clearly_more(own, max(comparison.old, old.former), evidence=DOUBT_EVIDENCE)
+    has_evidence = fails_clearly_more(own, max(comparison.old, old.former), evidence=DOUBT_EVIDENCE, margin=old.margin)
     return comparison.is_ejected or (has_evidence and own.failed >= FEW_FAILURES)
 
 
 def _find_failure(comparison: _Comparison, old: _Old, service: str, now: float) -> str:
     """Return why a process fails the change; empty: it does not."""
     own, later, others = comparison.own, comparison.later, max(comparison.old, old.former)
-    if comparison.doubted_at is None or not fails_clearly_more(own, others):
+    if comparison.doubted_at is None or not fails_clearly_more(own, others, margin=old.margin):
         return ""
-    goes_on = _is_higher(later, others) if later.ended else now >= comparison.doubted_at + SILENCE_S
+    goes_on = _is_higher(later, others, old.margin) if later.ended else now >= comparison.doubted_at + SILENCE_S
     if not goes_on:
         return ""
     return (

@@ -19,6 +19,10 @@ MARGIN = 0.05
 ODDS_RATIO = 2.0
 """An error rate is clearly higher than another one if it is so much higher, and its odds are so many times as high."""
 
+AFFINITY_MARGIN = 0.75
+"""The margin for a service with affinity. Its members get different calls: all those of one broken session fail at the
+same member, whichever it is. A broken member fails nearly all calls."""
+
 EVIDENCE = 13.0
 """The logarithm of the likelihood ratio from which chance does not explain a difference: about one in a million."""
 
@@ -45,6 +49,9 @@ PROBATION_PART = 0.03
 PROBATION_GROWTH = 3
 PROBATION_CALLS = 50
 """Each call multiplies the share by the first number. The probation ends after the second number of calls."""
+
+IDLE_S = 60.0
+"""After so long without any call of the service, nothing is known about its members, and all get their shares."""
 
 SIBLING_WINDOW_CALLS = 20
 ALIKE = 0.75
@@ -91,9 +98,9 @@ FAILURE = Calls(1, 1)
 _NONE = Calls()
 
 
-def fails_clearly_more(own: Calls, others: Calls, *, evidence: float = EVIDENCE) -> bool:
+def fails_clearly_more(own: Calls, others: Calls, *, evidence: float = EVIDENCE, margin: float = MARGIN) -> bool:
     """Return whether an error rate is clearly higher than another one, and chance does not explain that."""
-    if not _is_higher(own, others):
+    if not _is_higher(own, others, margin):
         return False
     return _log_likelihood(own) + _log_likelihood(others) - _log_likelihood(own.plus(others)) >= evidence
 
@@ -114,11 +121,11 @@ def draw_member(shares: Mapping[K, float], *, others: int, chance: float) -> K |
     return None
 
 
-def _is_higher(own: Calls, others: Calls) -> bool:
+def _is_higher(own: Calls, others: Calls, margin: float) -> bool:
     has_higher_odds = own.failed * (others.ended - others.failed) >= ODDS_RATIO * others.failed * (
         own.ended - own.failed
     )
-    return has_higher_odds and own.error_rate >= others.error_rate + MARGIN
+    return has_higher_odds and own.error_rate >= others.error_rate + margin
 
 
 def _log_likelihood(calls: Calls) -> float:
@@ -196,6 +203,7 @@ class Ejections(Generic[K]):
 
     def __init__(self) -> None:
         """Start without members; each one is added with its first call."""
+        self.margin = MARGIN
         self.shares: dict[K, float] = {}
         """The members that get less than the share 1 of the others; 0: no calls. A change replaces the dictionary."""
         self.suspects: frozenset[K] = frozenset()
@@ -209,6 +217,7 @@ class Ejections(Generic[K]):
         self._pool_recently_failed = 0.0
         self._halved_at: float | None = None
         self._checked_at = -math.inf
+        self._called_at = -math.inf
 
     @property
     def next_probation_at(self) -> float:
@@ -223,6 +232,7 @@ class Ejections(Generic[K]):
         for key, calls in results:
             if not calls.ended:
                 continue
+            self._called_at = now
             self._count(key, calls)
             if (restriction := self._restrictions.get(key)) is not None:
                 if restriction.own is not None:
@@ -254,6 +264,8 @@ class Ejections(Generic[K]):
         self._halve(now)
         for key in [key for key, run in self._runs.items() if run.own.failed >= FEW_FAILURES]:
             self._judge_run(key, now, may_end=False)
+        if self.shares and now >= self._called_at + IDLE_S:
+            self._restrictions, self.shares = {}, {}
         for key, restriction in self._restrictions.items():
             if restriction.own is None and (
                 self._do_siblings_fail_alike(restriction) or now >= restriction.probation_at
@@ -316,17 +328,19 @@ class Ejections(Generic[K]):
             compared = Calls(siblings.ended + run.successes_before, 0)
         if now >= run.began_at + LONGEST_RUN_S:
             del self._runs[key]
-        elif run.own.failed >= FEW_FAILURES and fails_clearly_more(run.own, compared, evidence=run.evidence):
+        elif run.own.failed >= FEW_FAILURES and fails_clearly_more(
+            run.own, compared, evidence=run.evidence, margin=self.margin
+        ):
             del self._runs[key]
             self._eject(key, Ejection(since=now, own=run.own, siblings=siblings), siblings, FIRST_DELAY_S, now)
-        elif may_end and (not _is_higher(run.own, siblings) or run.own.ended >= LONGEST_RUN_CALLS):
+        elif may_end and (not _is_higher(run.own, siblings, self.margin) or run.own.ended >= LONGEST_RUN_CALLS):
             del self._runs[key]
 
     def _judge_probation(self, key: K, now: float) -> None:
         restriction = self._restrictions[key]
         own = restriction.own or _NONE
         siblings = self._pool.minus(restriction.pool_before).plus(restriction.earlier_siblings)
-        if fails_clearly_more(own, siblings, evidence=PROBATION_EVIDENCE):
+        if fails_clearly_more(own, siblings, evidence=PROBATION_EVIDENCE, margin=self.margin):
             last = restriction.ejection
             ejection = Ejection(since=last.since, own=last.own.plus(own), siblings=last.siblings.plus(siblings))
             self._eject(key, ejection, siblings, min(2 * restriction.delay_s, LONGEST_DELAY_S), now)

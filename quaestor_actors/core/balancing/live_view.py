@@ -120,7 +120,7 @@ class LiveEntry:
     @property
     def standing(self) -> Offering:
         """Whether the balancer sends clients to the location; `reason` says why."""
-        if self.is_offered:
+        if self.is_usable:
             return Offering.OFFERED
         awaits_load = self.health is Health.SERVING and self.candidate is None and self.load_failure is None
         if self.health is None or awaits_load:
@@ -135,7 +135,7 @@ class LiveEntry:
         if self.health is not Health.SERVING:
             return self.health_detail if self.busy_candidate is None else f"busy: {self.health_detail}"
         if self.reports_no_load:
-            return f"only DiscoverServices returns it: {self.load_failure}"
+            return f"DiscoverTopServices leaves it out: {self.load_failure}"
         if self.load_failure is not None:
             return self.load_failure if self.busy_candidate is None else f"busy: {self.load_failure}"
         if self.candidate is None:
@@ -692,7 +692,7 @@ def _grouped_by_service(locations: Iterable[Location]) -> dict[tuple[str, str], 
 
 def _drop_effects(entry: LiveEntry, successor: Registration | None) -> Iterator[Effect]:
     registration = entry.registration
-    if entry.is_offered:
+    if entry.is_usable:
         reason = "no longer registered" if successor is None else "replaced by a newer incarnation"
         yield LocationWithheld(registration=registration, reason=reason)
     yield Disconnect(registration=registration)
@@ -706,7 +706,7 @@ def _effects_of(before: LiveEntry, after: LiveEntry) -> tuple[Effect, ...]:
         effects.append(StopAskingLoad(registration=registration))
     if serves and not was_serving:
         effects.append(StartAskingLoad(registration=registration))
-    if after.is_offered and not before.is_offered:
+    if after.is_usable and not before.is_usable:
         effects.append(LocationOffered(registration=registration))
     if after.standing is Offering.WITHHELD and before.standing is not Offering.WITHHELD:
         effects.append(LocationWithheld(registration=registration, reason=after.reason))

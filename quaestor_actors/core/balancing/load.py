@@ -30,7 +30,9 @@ class LoadReport:
     reports_orca: bool = False
     """The worker tells gRPC's own clients its load with each response."""
     failed_requests: int | None = None
-    """Those of the started requests that have failed; None: it does not count them."""
+    """Requests since its start that have failed; None: it does not count them."""
+    answered_requests: int = 0
+    """Those that have got any other answer."""
 
     def __post_init__(self) -> None:
         """Check the numbers."""
@@ -58,6 +60,7 @@ def load_report_from_wire(  # noqa: PLR0913 - the fields of the message
     started_requests: int | None = None,
     reports_orca: bool = False,
     failed_requests: int | None = None,
+    answered_requests: int = 0,
 ) -> LoadReport:
     """Return a worker's answer as a report, with every impossible number corrected.
 
@@ -76,5 +79,6 @@ def load_report_from_wire(  # noqa: PLR0913 - the fields of the message
         server_memory_usage_percent=min(server_memory_usage_percent, 100.0) if memory_is_known else None,
         started_requests=started_requests,
         reports_orca=reports_orca,
-        failed_requests=failed_requests,
+        failed_requests=None if failed_requests is None else max(failed_requests, 0),
+        answered_requests=max(answered_requests, 0),
     )

@@ -50,6 +50,7 @@ def count_calls(view: LiveView, places: Sequence[Place], traffic: Traffic) -> tu
             total=(errors.total.ended, errors.total.failed),
             ejected_for=None if errors.ejection is None else (errors.ejection.own.ended, errors.ejection.own.failed),
             is_from_server=traffic.counts_failures(location),
+            has_affinity=traffic.has_affinity(("", name)),
         )
 
     return tuple(count(*place) for place in places)

@@ -1,8 +1,9 @@
 """What the balancer knows of the calls of each service, and which members get less than their share because of it.
 
-A server that counts its own failures reports them with its load. For any other server the figures come from clients:
-the SDK's channels, and the load reports of xDS. `core.balancing.ejection` judges them. A new member may also have a
-slow start. The state changes in place, because each load report brings calls.
+A server that counts its own calls reports them with its load. Clients report theirs, too: the SDK's channels, and the
+load reports of xDS. They are the only figures for other servers. They also add the failures that no method sees, such
+as a response that gRPC cannot encode. `core.balancing.ejection` judges them. A new member may also have a slow start.
+The state changes in place, because each load report brings calls.
 """
 
 from __future__ import annotations
@@ -14,7 +15,14 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import NamedTuple
 
-from quaestor_actors.core.balancing.ejection import HALF_LIFE_S, Calls, Ejections, MemberErrors, draw_member
+from quaestor_actors.core.balancing.ejection import (
+    AFFINITY_MARGIN,
+    HALF_LIFE_S,
+    Calls,
+    Ejections,
+    MemberErrors,
+    draw_member,
+)
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.orca import OrcaLoad, find_weights
 from quaestor_actors.core.location import Location, Registration
@@ -28,6 +36,9 @@ SLOW_START_STEPS = 10
 
 CLIENT_SILENCE_S = 3.0
 """The running calls of a client count for this long after its last report."""
+
+MATCHED_S = 5.0
+"""A server and its client report the same failure within this time."""
 
 DEPARTED_S = 600.0
 """For how long the calls of members that have left are kept."""
@@ -83,8 +94,22 @@ class _Member:
     """When its slow start began; None: it has none, or that is over."""
     report: LoadReport | None = None
     counted: Calls | None = None
-    """Its own counts, as far as they are recorded; None: it has reported none."""
+    """Its own counts; None: it has reported none."""
     orca: OrcaLoad | None = None
+    unmatched: int = 0
+    """The failures that it has reported and its clients have not; negative: the other way round."""
+    unmatched_at: float = -math.inf
+
+    def match(self, failed: int, *, is_own: bool, now: float) -> int:
+        """Take failures that it or a client reports, and return how many of them the other side has not reported."""
+        if not failed:
+            return 0
+        sign = 1 if is_own else -1
+        before = sign * self.unmatched if now < self.unmatched_at + MATCHED_S else 0
+        self.unmatched = sign * (before + failed)
+        if before + failed > 0:
+            self.unmatched_at = now
+        return max(0, failed + min(before, 0))
 
 
 @dataclass(slots=True, kw_only=True)
@@ -138,6 +163,8 @@ class Traffic:
         key = _service_of(location)
         if (service := self._services.get(key)) is None:
             service = self._services[key] = _Service(spec=self._find_spec(key))
+            if service.spec.affinity_key is not None:
+                service.ejections.margin = AFFINITY_MARGIN
         if (member := service.members.get(location)) is None:
             began_at = now if is_new and service.spec.slow_start_s else None
             service.members[location] = _Member(registration=registration, is_usable=is_usable, began_at=began_at)
@@ -174,19 +201,16 @@ class Traffic:
         if service is None or member is None:
             return []
         member.report = report
-        if report.failed_requests is None or report.started_requests is None:
-            member.counted = None
+        before, failed = member.counted, report.failed_requests
+        member.counted = None if failed is None else Calls(report.answered_requests + failed, failed)
+        if before is None or member.counted is None:
             return []
-        total, before = Calls(report.started_requests - report.current_requests, report.failed_requests), member.counted
-        if before is None or total.failed < before.failed or total.ended < before.ended:
-            # The first report of this process, which may be a successor on the same port.
-            member.counted = total
+        calls = member.counted.minus(before)
+        # Lower counts are those of a successor on the same port.
+        if not calls.ended or not 0 <= calls.failed <= calls.ended:
             return []
-        # A server counts a failure a moment before the end of its call.
-        ended, failed = total.minus(before)
-        calls = Calls(ended, min(failed, ended))
-        member.counted = before.plus(calls)
-        return self._record(key, service, [(location, calls)], now) if ended else []
+        known = calls.failed - member.match(calls.failed, is_own=True, now=now)
+        return self._record(key, service, [(location, calls.minus(Calls(known, known)))], now)
 
     def take_refusal(self, location: Location) -> None:
         """Take that a member does not report its load, although an earlier process on its port may have."""
@@ -195,7 +219,7 @@ class Traffic:
             member.report = member.counted = None
 
     def take_client_report(self, report: ClientReport, *, now: float) -> list[Effect]:
-        """Take the calls of a client. Those of members that count their own failures are known already."""
+        """Take the calls of a client. Of a member that counts its own, only failures can be news."""
         if (service := self._services.get(report.service)) is None:
             return []
         _drop_client(service, report.client)
@@ -203,13 +227,15 @@ class Traffic:
             service.clients[report.client] = now, running
             service.running.update(running)
             self._changing.add(report.service)
-        # With affinity, one caller's errors all reach one member. But a broken member fails the calls of every caller.
-        is_doubtful = report.has_caller_errors and service.spec.affinity_key is not None
-        results = [
-            (location, Calls(ended, 0 if is_doubtful and failed < ended else min(failed, ended)))
-            for location, (ended, failed) in report.calls.items()
-            if (member := service.members.get(location)) is not None and member.counted is None
-        ]
+        results = []
+        for location, (ended, failed) in report.calls.items():
+            if (member := service.members.get(location)) is None:
+                continue
+            if member.counted is None:
+                results.append((location, Calls(ended, min(failed, ended))))
+            elif not report.has_caller_errors:
+                unseen = member.match(min(failed, ended), is_own=False, now=now)
+                results.append((location, Calls(unseen, unseen)))
         return self._record(report.service, service, results, now)
 
     def take_orca(self, location: Location, load: OrcaLoad | None) -> None:
@@ -251,8 +277,12 @@ class Traffic:
         """Return the calls of the members that have left lately, at their last error rates."""
         return self._departed.get(service, (0.0, Calls()))[1]
 
+    def has_affinity(self, service: Service) -> bool:
+        """Return whether the members of a service get different kinds of calls."""
+        return self._find_spec(service).affinity_key is not None
+
     def counts_failures(self, location: Location) -> bool:
-        """Return whether a member reports its own failures, so that every balancer has the same figures."""
+        """Return whether a member reports its own calls. Balancers then differ only by what their clients add."""
         _, member = self._find(location)
         return member is not None and member.counted is not None
 
@@ -316,7 +346,7 @@ class Traffic:
         if shares != service.shares:
             service.shares = shares
             effects.append(SharesChanged(service=key))
-        if service.starting or service.clients or ejections.next_probation_at < math.inf:
+        if service.starting or service.clients or ejections.shares:
             self._changing.add(key)
         else:
             self._changing.discard(key)

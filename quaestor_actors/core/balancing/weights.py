@@ -95,24 +95,21 @@ class Weights:
         """Drop a location; its next process begins anew."""
         self._members.pop(location, None)
 
-    def adjust(self, locations: Iterable[Location], *, now: float) -> bool:
-        """Adjust the weights of a service's members to their speeds, and return whether any has changed."""
+    def adjust(self, locations: Iterable[Location], *, now: float) -> None:
+        """Adjust the weights of a service's members to their speeds."""
         members = [member for each in locations if (member := self._members.get(each)) is not None]
         for member in members:
             member.advance(now)
         measured = [member for member in members if member.ended >= FEW_REQUESTS and member.busy_s > 0]
         if not measured:
-            return False
+            return
         speeds = [member.ended / member.busy_s for member in measured]
         mean = sum(speeds) / len(speeds)
-        is_changed = False
         for member, speed in zip(measured, speeds, strict=True):
             steps = math.log(speed / mean, STEP)
             doubt = DOUBT / math.sqrt(member.ended) / math.log(STEP)
             if abs(steps - member.steps) > TOLERATED_STEPS + doubt:
                 member.steps = round(steps)
-                is_changed = True
-        return is_changed
 
 
 def _busy_places(report: LoadReport) -> float:

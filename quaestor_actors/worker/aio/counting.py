@@ -37,8 +37,12 @@ class CountRequests(grpc.aio.ServerInterceptor):
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
         """Count a request until its call ends."""
         handler = await continuation(handler_call_details)
-        if handler is None or not self._methods.has(handler_call_details.method):
+        if not self._methods.has(handler_call_details.method):
             return handler
+        if handler is None:
+            # gRPC answers with UNIMPLEMENTED.
+            self._load.add_failure()
+            return None
         self._load.start_request()
         call_task().add_done_callback(lambda _: self._load.end_request())
         return reported(handler, self._load, self._trailer)

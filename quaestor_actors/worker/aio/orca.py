@@ -13,10 +13,10 @@ import grpc
 import grpc.aio
 
 from quaestor_actors.rpc import orca_pb2
-from quaestor_actors.serving.server_errors import SERVER_ERRORS
 from quaestor_actors.worker.counting import behaviour_of, with_behaviour
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.orca import OrcaTrailer, interval_of, orca_report
+from quaestor_actors.worker.results import CallResult
 
 
 class _ReportedCall:
@@ -28,7 +28,7 @@ class _ReportedCall:
 
     def __init__(self, context: Any, load: ServiceLoad, trailer: OrcaTrailer) -> None:
         self._context = context
-        self._load = load
+        self._result = CallResult(load, context.time_remaining())
         self._trailer = trailer
         self._code: Any = None
         self._metadata: tuple[Any, ...] = ()
@@ -47,7 +47,7 @@ class _ReportedCall:
 
     def abort(self, code: Any, details: str = "", trailing_metadata: Any = ()) -> Any:
         self._is_aborted = True
-        self._count_failure(code)
+        self._result.count_status(code)
         return self._context.abort(code, details, (*(trailing_metadata or self._metadata), *self._trailer()))
 
     def abort_with_status(self, status: grpc.Status) -> Any:
@@ -61,13 +61,12 @@ class _ReportedCall:
     ) -> None:
         if self._is_aborted:
             return
-        self._count_failure(grpc.StatusCode.UNKNOWN if isinstance(error, Exception) else self._code)
+        if error is None or isinstance(error, Exception):
+            self._result.count_status(self._code if error is None else self._code or grpc.StatusCode.UNKNOWN)
+        else:
+            self._result.count_departure()
         if report := self._trailer():
             self._context.set_trailing_metadata((*self._metadata, *report))
-
-    def _count_failure(self, code: Any) -> None:
-        if code in SERVER_ERRORS:
-            self._load.add_failure()
 
 
 def reported(
