@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from support.profiles import examples
 
 from quaestor_actors.core.agent import failing_calls
-from quaestor_actors.core.agent.failing_calls import LONGEST_WAIT_S, LOOK_EVERY_S, Look, Version, Watch, Watched
+from quaestor_actors.core.agent.failing_calls import FEW_CALLS_WAIT_S, LOOK_EVERY_S, Look, Version, Watch, Watched
 from quaestor_actors.core.agent.trial import Trial
 from quaestor_actors.core.balancing.ejection import Calls
 from quaestor_actors.core.member.state import Member, MemberState
@@ -99,7 +99,7 @@ def test__doubt_without_enough_calls__holds_the_change_up_only_for_a_while() -> 
     balancers = Balancers()
     balancers.run(1, old=Calls(4, 0), new=Calls(4, 4))
     assert balancers.has_doubt
-    balancers.run(round(LONGEST_WAIT_S / LOOK_EVERY_S), old=Calls(), new=Calls())
+    balancers.run(round(FEW_CALLS_WAIT_S / LOOK_EVERY_S), old=Calls(), new=Calls())
     assert (balancers.has_doubt, balancers.failure) == (False, "")
 
 
@@ -135,10 +135,23 @@ def test__shared_port__an_ejection_that_begins_with_the_successor_is_its_own() -
 def test__looks_of_a_supervisor_are_lost__the_next_one_waits_for_calls_but_not_for_ever() -> None:
     balancers = Balancers()
     balancers.watch = Watch(is_resumed=True)
-    balancers.run(9, new=Calls())
+    balancers.run(9, old=Calls(), new=Calls())
     assert balancers.has_doubt
-    balancers.run(2, new=Calls())
+    balancers.run(2, old=Calls(), new=Calls())
     assert not balancers.has_doubt
+
+
+@pytest.mark.parametrize("first", [Calls(), Calls(4, 1)], ids=["no calls", "one failure"])
+def test__new_process_with_few_calls_in_a_busy_service__is_waited_for_but_not_for_ever(first: Calls) -> None:
+    for later in (Calls(), Calls(1, 0)):
+        balancers = Balancers()
+        balancers.run(1, new=first)
+        balancers.run(10, new=Calls())
+        assert balancers.has_doubt
+        balancers.run(16, new=later)
+        assert balancers.has_doubt == (not later.ended)
+        balancers.run(4, new=later)
+        assert (balancers.has_doubt, balancers.failure) == (False, "")
 
 
 def test__affinity__errors_of_some_sessions_do_not_fail_the_change() -> None:
@@ -146,7 +159,7 @@ def test__affinity__errors_of_some_sessions_do_not_fail_the_change() -> None:
     balancers.has_affinity = True
     balancers.run(20, new=Calls(50, 25))
     assert (balancers.failure, balancers.has_doubt) == ("", False)
-    balancers.run(60, new=BAD)
+    balancers.run(100, old=Calls(50, 25), new=BAD)
     assert balancers.failure
 
 
@@ -165,10 +178,10 @@ def test__shared_port__the_errors_and_the_ejection_of_the_old_process_do_not_cou
     for version in (Version.BOTH, Version.BOTH, Version.NEW):
         balancers.add("a1", old=GOOD, new=BAD)
         balancers.look(NEW._replace(version=version), ejected=("new:1",))
-    for _ in range(20):
+    for _ in range(40):
         balancers.add("a1", old=GOOD, new=Calls())
         balancers.look(ejected=("new:1",))
-        assert not balancers.has_doubt
+    assert (balancers.has_doubt, balancers.failure) == (False, "")
     balancers.run(3, new=BAD)
     assert balancers.failure
 

@@ -46,6 +46,10 @@ SEEN_CALLS = 20
 """If the calls of the settling time say nothing, the agent waits for this time, or until a new process has had so many.
 That is so on a shared port, and after a supervisor and its looks were lost."""
 
+FEW_CALLS_WAIT_S = 15.0
+"""A slow start gives a new process few calls, and so does a client that waits for its answers. If some of them have
+failed, or it has hardly any while the old version has many, the agent waits for more, for at most this time."""
+
 REMEMBERED_CALLS = 1_000
 """Earlier calls of a new process fade, so that a canary's good hours do not hide its failures."""
 
@@ -118,6 +122,9 @@ class Watch:
     is_resumed: bool = False
     """The looks of an earlier supervisor are lost, and there is no new one yet."""
     waits_until: float = 0.0
+    few_calls_since: float | None = None
+    has_few_calls: bool = False
+    """A new process needs more calls for a judgement."""
     has_seen_calls: bool = False
     """A new process has had enough calls, or the wait for them is over."""
 
@@ -213,12 +220,28 @@ def _wait_for_calls(watch: Watch, new: list[Watched], now: float) -> Watch:
     waits_until = now + GAP_WAIT_S if has_gap else watch.waits_until
     has_enough = any(each.own.ended >= SEEN_CALLS for each in watch.comparisons.values())
     has_seen_calls = watch.has_seen_calls or has_enough or 0 < waits_until <= now
-    return replace(watch, is_resumed=False, waits_until=waits_until, has_seen_calls=has_seen_calls)
+    has_few_calls = not has_enough and any(map(_needs_more_calls, watch.comparisons.values()))
+    since = now if has_few_calls and watch.few_calls_since is None else watch.few_calls_since
+    return replace(
+        watch,
+        is_resumed=False,
+        waits_until=waits_until,
+        few_calls_since=since,
+        has_few_calls=has_few_calls and since is not None and now < since + FEW_CALLS_WAIT_S,
+        has_seen_calls=has_seen_calls,
+    )
+
+
+def _needs_more_calls(comparison: _Comparison) -> bool:
+    own, old = comparison.own, comparison.old
+    is_starved = own.ended < FEW_FAILURES and old.ended >= 2 * SEEN_CALLS
+    return is_starved or (old.ended > 0 and _is_higher(own, old, MARGIN))
 
 
 def has_doubt(watch: Watch, now: float) -> bool:
     """Return whether the agent has to wait for more calls."""
-    return (now < watch.waits_until and not watch.has_seen_calls) or any(
+    awaits_calls = watch.has_few_calls or (now < watch.waits_until and not watch.has_seen_calls)
+    return awaits_calls or any(
         each.doubted_at is not None and now < each.doubted_at + LONGEST_WAIT_S for each in watch.comparisons.values()
     )
 

@@ -20,8 +20,8 @@ ODDS_RATIO = 2.0
 """An error rate is clearly higher than another one if it is so much higher, and its odds are so many times as high."""
 
 AFFINITY_MARGIN = 0.75
-"""The margin for a service with affinity. Its members get different calls: all those of one broken session fail at the
-same member, whichever it is. A broken member fails nearly all calls."""
+"""The margin for a service with affinity, as a part of the calls that succeed elsewhere. Its members get different
+calls: all those of one broken session fail at the same member, whichever it is. A broken member fails nearly all."""
 
 EVIDENCE = 13.0
 """The logarithm of the likelihood ratio from which chance does not explain a difference: about one in a million."""
@@ -125,7 +125,7 @@ def _is_higher(own: Calls, others: Calls, margin: float) -> bool:
     has_higher_odds = own.failed * (others.ended - others.failed) >= ODDS_RATIO * others.failed * (
         own.ended - own.failed
     )
-    return has_higher_odds and own.error_rate >= others.error_rate + margin
+    return has_higher_odds and own.error_rate >= others.error_rate + max(MARGIN, margin * (1 - others.error_rate))
 
 
 def _log_likelihood(calls: Calls) -> float:
