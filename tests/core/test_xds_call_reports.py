@@ -5,7 +5,7 @@ from __future__ import annotations
 from support.xds_clients import member, service
 
 from quaestor_actors.core.balancing.ejection import Calls
-from quaestor_actors.core.xds.call_reports import LocalityCalls, attribute_calls
+from quaestor_actors.core.xds.call_reports import AbandonedCalls, LocalityCalls, attribute_calls
 
 STOCK, EJECTED, OF_SDK = member(1, counts_failures=False), member(2, counts_failures=False, share=0), member(3)
 WORKER = service(STOCK, EJECTED, OF_SDK)
@@ -20,3 +20,15 @@ def test__calls__are_summed_for_members_that_do_not_count_them() -> None:
 
 def test__impossible_numbers__are_ignored() -> None:
     assert attribute_calls(WORKER, [LocalityCalls(STOCK.own_locality, 1, 2**64 - 1, 2**64 - 1)]) == ({}, {})
+
+
+def test__calls_that_are_issued_and_neither_run_nor_end__are_failures_after_two_reports() -> None:
+    abandoned = AbandonedCalls()
+
+    def report(*counts: int) -> int:
+        localities = {"Worker": [LocalityCalls("a", *counts)]} if counts else {}
+        return sum(each.failed for each in abandoned.add_to(localities).get("Worker", ()))
+
+    # One call began before the stream, and one ends between Envoy's looks at two counters.
+    assert [report(1, 0, 0, 0), report(4, 0, 0, 5), report(1, 0, 0, 0), report()] == [0, 0, 0, 0]
+    assert [report(0, 0, 3, 3), report(0, 0, 1, 0), report(), report(), report()] == [0, 0, 2, 1, 0]

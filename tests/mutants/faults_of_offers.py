@@ -88,7 +88,7 @@ FAULTS_OF_OFFERS = (
     Fault(
         name="failing calls: the old version's latest calls do not count",
         file="core/agent/failing_calls.py",
-        old="if not _is_higher(own, old.latest):",
+        old="if not _is_higher(own, old.latest, old.margin):",
         new="if False:",
         tests=_CALLS,
     ),

@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 from quaestor_actors.adapters.xds.streams import version_of
 from quaestor_actors.core.balancing.ejection import Calls
 from quaestor_actors.core.location import Location
-from quaestor_actors.core.xds.call_reports import LocalityCalls, attribute_calls
+from quaestor_actors.core.xds.call_reports import AbandonedCalls, LocalityCalls, attribute_calls
 from quaestor_actors.core.xds.localities import Service
 from quaestor_actors.core.xds.user_agents import dialect_of
 
@@ -61,9 +61,11 @@ class CallReports:
         response.load_reporting_interval.FromSeconds(INTERVAL_S)
         await context.write(response.SerializeToString())
         busy: set[tuple[str, str]] = set()
+        abandoned = AbandonedCalls()
         try:
             while (report := await _read(context)) is not None:
-                calls = self._attribute(report)
+                by_service = _by_service(report)
+                calls = self._attribute(by_service if has_caller_errors else abandoned.add_to(by_service))
                 # A report leaves out the services without calls.
                 for service in busy | calls.keys():
                     self._on_calls(client, service, *calls.get(service, ({}, {})), has_caller_errors)
@@ -74,10 +76,10 @@ class CallReports:
                 self._on_calls(client, service, {}, {}, has_caller_errors)
 
     def _attribute(
-        self, report: lrs_pb2.LoadStatsRequest
+        self, report: Mapping[str, Sequence[LocalityCalls]]
     ) -> dict[tuple[str, str], tuple[dict[Location, Calls], dict[Location, int]]]:
         found = {}
-        for name, reported in _by_service(report).items():
+        for name, reported in report.items():
             if (service := self._services.get(name)) is not None:
                 ended, running = attribute_calls(service, reported)
                 if ended or running:
@@ -106,6 +108,7 @@ def _by_service(report: lrs_pb2.LoadStatsRequest) -> Mapping[str, Sequence[Local
                 succeeded=each.total_successful_requests,
                 failed=each.total_error_requests,
                 running=each.total_requests_in_progress,
+                issued=each.total_issued_requests,
             )
         )
     return found
