@@ -88,6 +88,14 @@ def test__server_that_reports_failures__comes_last_although_it_is_idle(stack):
     assert sorted(running.top()) == sorted([sound.port, broken.port])
 
 
+def test__member_in_slow_start__is_the_best_one_only_for_its_share_of_the_requests(stack):
+    old, new = (stack.enter_context(TinyServer(report_load=lambda: load_response(capacity=1000))) for _ in range(2))
+    running, _ = start(stack, [old], slow_start_s=1e9)
+    running.register(registration(old.port), registration(new.port))
+    running.expect_offered(registration(new.port))
+    assert 0 < [running.top(max_count=1) for _ in range(200)].count([new.port]) < 50
+
+
 def test__poll__is_held_until_the_report_of_another_client_ejects_a_member(stack, monkeypatch):
     monkeypatch.setattr(service_polls, "QUIET_HOLD_S", 3600)
     broken, sound = (stack.enter_context(TinyServer()) for _ in range(2))
