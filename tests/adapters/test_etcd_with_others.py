@@ -8,7 +8,7 @@ import os
 import pwd
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -69,13 +69,13 @@ class Newcomer:
         wait_until(lambda: text in self.log.read_text(), 20, f"{text!r} in {self.log}")
 
 
-def add(cluster: EtcdCluster, new: Newcomer) -> None:
+def add(cluster: EtcdCluster, new: Newcomer, command: Sequence[str] = (), *options: str) -> None:
     """Add it as a member, with several tries: for a moment after another change there may be no leader."""
 
     def is_added() -> bool:
         with suppress(subprocess.CalledProcessError):
-            if new.url not in cluster.ctl("member", "list"):
-                cluster.ctl("member", "add", "new", f"--peer-urls={new.url}")
+            if new.url not in cluster.ctl(*options, "member", "list"):
+                cluster.ctl(*options, *(command or ("member", "add", "new", f"--peer-urls={new.url}")))
             return True
         return False
 
@@ -225,8 +225,9 @@ def test__etcd_with_users__names_the_commands_and_takes_the_place_that_they_make
     cluster.ctl("auth", "enable")
     with new.run():
         new.expect("as etcd's user root, run: ")
-        for command in new.log.read_text().rpartition("run: ")[2].split(", then "):
-            cluster.ctl("--user=root:secret", *command.split()[1:])
+        removal, addition = (each.split()[1:] for each in new.log.read_text().rpartition("run: ")[2].split(", then "))
+        cluster.ctl("--user=root:secret", *removal)
+        add(cluster, new, addition, "--user=root:secret")
         wait_until(lambda: has_joined(cluster), 20, "the new member")
 
 

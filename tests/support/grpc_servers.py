@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import threading
+import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -169,14 +170,20 @@ class Heard:
     def crash(self, error: BaseException) -> None:
         """Record a crash of the thread."""
         # Several tests with their own event loops run in this process. gRPC gives one loop the events of another,
-        # even a closed one. The processes of the product have only one loop.
-        if str(error) != "Event loop is closed":
+        # even a closed one, and wakes all loops through one socket, which only the first can read. The processes of the
+        # product have only one loop.
+        if str(error) != "Event loop is closed" and not _is_lost_wakeup(error):
             self.crashes.append(error)
 
     def clear(self) -> None:
         """Clear the collection."""
         with self._lock:
             self._items.clear()
+
+
+def _is_lost_wakeup(error: BaseException) -> bool:
+    frames = traceback.extract_tb(error.__traceback__)
+    return isinstance(error, BlockingIOError) and bool(frames) and "completion_queue" in frames[-1].filename
 
 
 class _CheckOnly(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc_health has no types
