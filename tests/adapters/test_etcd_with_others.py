@@ -151,6 +151,11 @@ def test__member_that_has_lost_its_data__waits_for_the_others_and_joins_as_a_new
     assert (new.data / "member.unused-1" / "snap" / "db").exists()
 
 
+def _read_start(log: Path) -> bytes:
+    with log.open("rb") as stream:
+        return stream.read(100_000)
+
+
 def damage_log(new: Newcomer, _cluster: EtcdCluster) -> None:
     with next(new.data.glob("member/wal/*.wal")).open("r+b") as stream:
         stream.seek(300)
@@ -173,6 +178,10 @@ def test__member_with_damaged_or_copied_data__joins_as_a_new_one(cluster: EtcdCl
     add(cluster, new)
     with new.run():
         wait_until(lambda: has_joined(cluster), 20, "the new member")
+        # etcd drops a damaged end of its log, and starts. So the damage needs records behind it.
+        cluster.ctl("put", "key", "v" * 2000)
+        log = next(new.data.glob("member/wal/*.wal"))
+        wait_until(lambda: b"v" * 2000 in _read_start(log), 20, "the put in its log")
     for harm, crashes in ((damage_log, 1), (cut_database, CRASHES), (copy_other_disk, 0)):
         before = identity_in(new.data / "member" / "wal")
         harm(new, cluster)
