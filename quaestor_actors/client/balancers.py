@@ -13,7 +13,7 @@ from typing import Self
 
 import grpc
 
-from quaestor_actors.client.connections import CHANNEL_OPTIONS, Connections
+from quaestor_actors.client.connections import make_balancer_connections
 from quaestor_actors.client.errors import NoLocationError
 from quaestor_actors.client.rotation import Question, Rotation
 from quaestor_actors.client.service_location import ServiceLocation, locations_of
@@ -68,15 +68,7 @@ class Balancers:
         )
         """For the channels of these balancers."""
         weakref.finalize(self, self.watches.close)
-
-        def connect(address: str) -> tuple[grpc.Channel, ServiceDiscoveryGrpcStub]:
-            if credentials is None:
-                channel = grpc.insecure_channel(address, options=CHANNEL_OPTIONS)
-            else:
-                channel = grpc.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
-            return channel, ServiceDiscoveryGrpcStub(channel)
-
-        self._connections = Connections(connect, idle_s=math.inf)
+        self._connections = make_balancer_connections(credentials)
 
     def pick(
         self, service: str, *, avoid: Collection[ServiceLocation] = (), timeout_s: float | None = None

@@ -11,6 +11,10 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
+import grpc
+
+from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
+
 C = TypeVar("C")
 L = TypeVar("L", bound=Hashable)
 
@@ -110,3 +114,18 @@ class Connections(Generic[L, C]):
             self._current.clear()
             self._retired.clear()
             return channels
+
+
+def make_balancer_connections(
+    credentials: grpc.ChannelCredentials | None,
+) -> Connections[str, tuple[grpc.Channel, ServiceDiscoveryGrpcStub]]:
+    """Return a pool of synchronous channels to balancers, each with its stub, by address."""
+
+    def connect(address: str) -> tuple[grpc.Channel, ServiceDiscoveryGrpcStub]:
+        if credentials is None:
+            channel = grpc.insecure_channel(address, options=CHANNEL_OPTIONS)
+        else:
+            channel = grpc.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
+        return channel, ServiceDiscoveryGrpcStub(channel)
+
+    return Connections(connect, idle_s=math.inf)

@@ -21,7 +21,7 @@ from functools import lru_cache, partial
 import grpc
 
 from quaestor_actors.client.choice import Choice, Member
-from quaestor_actors.client.connections import CHANNEL_OPTIONS, Connections
+from quaestor_actors.client.connections import make_balancer_connections
 from quaestor_actors.client.errors import BalancerFailure
 from quaestor_actors.client.host_calls import HostCalls
 from quaestor_actors.client.rotation import TOO_SLOW, Question, Rotation
@@ -88,15 +88,7 @@ class ServiceWatches:
         self.closed = threading.Event()
         self._pid = os.getpid()
         self._watches: dict[str, ServiceWatch] = {}
-
-        def connect(address: str) -> tuple[grpc.Channel, ServiceDiscoveryGrpcStub]:
-            if credentials is None:
-                channel = grpc.insecure_channel(address, options=CHANNEL_OPTIONS)
-            else:
-                channel = grpc.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
-            return channel, ServiceDiscoveryGrpcStub(channel)
-
-        self.connections = Connections(connect, idle_s=math.inf)
+        self.connections = make_balancer_connections(credentials)
 
     def find(self, service: str) -> ServiceWatch:
         """Return the watch of a service."""

@@ -16,7 +16,7 @@ import random
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
@@ -37,7 +37,7 @@ from quaestor_actors.adapters.health.grpc_health import (
 )
 from quaestor_actors.adapters.ranking_plugin import ranking_of
 from quaestor_actors.adapters.records.tally import Tally
-from quaestor_actors.core.balancing.ejection import Calls, MemberErrors
+from quaestor_actors.core.balancing.ejection import MemberErrors
 from quaestor_actors.core.balancing.live_view import (
     Connect,
     Disconnect,
@@ -385,16 +385,6 @@ class _Engine:
             self._exchange.pass_on(report)
         self._take_client_report(report)
 
-    def _xds_client_reported(
-        self,
-        client: str,
-        service: Service,
-        calls: Mapping[Location, Calls],
-        running: Mapping[Location, int],
-        has_caller_errors: bool,  # noqa: FBT001 - a callback
-    ) -> None:
-        self._client_reported(ClientReport(client, service, calls, running, has_caller_errors))
-
     def _take_client_report(self, report: ClientReport) -> None:
         self._perform_for_traffic(self.traffic.take_client_report(report, now=self._loop.time()))
 
@@ -520,7 +510,7 @@ class _Engine:
             note_demand=self._loads.note_demand,
             on_rejection=self._on_notice,
             traffic=self.traffic,
-            on_calls=self._xds_client_reported,
+            on_calls=self._client_reported,
         )
         await control_plane.start()
         return control_plane

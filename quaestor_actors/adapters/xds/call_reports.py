@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError
 
 from quaestor_actors.adapters.xds.streams import version_of
 from quaestor_actors.core.balancing.ejection import Calls
+from quaestor_actors.core.balancing.traffic import ClientReport
 from quaestor_actors.core.location import Location
 from quaestor_actors.core.xds.call_reports import AbandonedCalls, LocalityCalls, attribute_calls
 from quaestor_actors.core.xds.localities import Service
@@ -29,9 +30,7 @@ PAUSE_S = 0.25
 MAX_ENTRIES = 10_000
 """Of one report, so many services are read, and so many localities in all."""
 
-OnCalls = Callable[[str, tuple[str, str], Mapping[Location, Calls], Mapping[Location, int], bool], None]
-"""Takes a name of the client's stream, the scope and the name of a service, the calls that have ended since the last
-report, the running ones, and whether the failed ones include errors of the caller."""
+OnCalls = Callable[[ClientReport], None]
 
 _SERVICE = "envoy.service.load_stats.v3.LoadReportingService"
 
@@ -68,12 +67,12 @@ class CallReports:
                 calls = self._attribute(by_service if has_caller_errors else abandoned.add_to(by_service))
                 # A report leaves out the services without calls.
                 for service in busy | calls.keys():
-                    self._on_calls(client, service, *calls.get(service, ({}, {})), has_caller_errors)
+                    self._on_calls(ClientReport(client, service, *calls.get(service, ({}, {})), has_caller_errors))
                 busy = {service for service, (_, running) in calls.items() if running}
                 await asyncio.sleep(PAUSE_S)
         finally:
             for service in busy:
-                self._on_calls(client, service, {}, {}, has_caller_errors)
+                self._on_calls(ClientReport(client, service, {}, {}, has_caller_errors))
 
     def _attribute(
         self, report: Mapping[str, Sequence[LocalityCalls]]

@@ -363,12 +363,12 @@ class LiveView:
 
     def entry(self, registration: Registration) -> LiveEntry | None:
         """Return the entry of exactly this incarnation, or None if there is none."""
-        entry = self.services.get(_service_of(registration.location), _NO_LOCATIONS).get(registration.location)
+        entry = self.services.get(service_of(registration.location), _NO_LOCATIONS).get(registration.location)
         return entry if entry is not None and entry.registration == registration else None
 
     def registration_at(self, location: Location) -> Registration | None:
         """Return the registration of exactly this location, or None if there is none."""
-        entry = self.services.get(_service_of(location), _NO_LOCATIONS).get(location)
+        entry = self.services.get(service_of(location), _NO_LOCATIONS).get(location)
         return None if entry is None else entry.registration
 
 
@@ -506,7 +506,7 @@ def decide(view: LiveView, event: Event, *, now: float) -> tuple[LiveView, tuple
     # Most reports repeat the last one. They do not change the order, unless the last one was already too old.
     is_renewal = before.candidate is after.candidate and not before.is_stale(view.load_report_max_age_s, now=now)
     location = event.registration.location
-    key = _service_of(location)
+    key = service_of(location)
     service = view.services[key].with_entries((after,), reranked=() if is_renewal else (location,))
     return _with_service(view, key, service), _effects_of(before, after)
 
@@ -545,7 +545,7 @@ def is_last_usable(view: LiveView, registration: Registration) -> bool:
     entry = view.entry(registration)
     if entry is None or not entry.is_usable:
         return False
-    others = (each for each in view.services[_service_of(registration.location)].entries() if each is not entry)
+    others = (each for each in view.services[service_of(registration.location)].entries() if each is not entry)
     return not any(each.is_usable for each in others)
 
 
@@ -622,7 +622,7 @@ def handed_out_elsewhere(view: LiveView, locations: Sequence[Location], *, now: 
     """
     if not locations:
         return view
-    key = _service_of(locations[0])
+    key = service_of(locations[0])
     service = view.services.get(key, _NO_LOCATIONS)
     known = ((location, service.get(location)) for location in locations)
     offered = tuple(location for location, entry in known if entry is not None and entry.is_offered)
@@ -656,7 +656,7 @@ def _replace_all(view: LiveView, event: LocationsChanged) -> tuple[LiveView, tup
         known = view.entry(registration)
         if known is None:
             effects.append(Connect(registration=registration))
-        entries.setdefault(_service_of(location), {})[location] = known or LiveEntry(registration=registration)
+        entries.setdefault(service_of(location), {})[location] = known or LiveEntry(registration=registration)
     services = {
         key: view.services.get(key, _NO_LOCATIONS).with_exactly(wanted_here) for key, wanted_here in entries.items()
     }
@@ -686,7 +686,7 @@ def _update(view: LiveView, event: LocationsUpdated) -> tuple[LiveView, tuple[Ef
 def _grouped_by_service(locations: Iterable[Location]) -> dict[tuple[str, str], list[Location]]:
     found: dict[tuple[str, str], list[Location]] = {}
     for location in locations:
-        found.setdefault(_service_of(location), []).append(location)
+        found.setdefault(service_of(location), []).append(location)
     return found
 
 
@@ -737,5 +737,6 @@ def _with_service(view: LiveView, key: tuple[str, str], service: ServiceLocation
     )
 
 
-def _service_of(location: Location) -> tuple[str, str]:
+def service_of(location: Location) -> tuple[str, str]:
+    """Return the scope and the name of a location's service."""
     return location.scope, location.service_name

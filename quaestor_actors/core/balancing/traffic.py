@@ -23,6 +23,7 @@ from quaestor_actors.core.balancing.ejection import (
     MemberErrors,
     draw_member,
 )
+from quaestor_actors.core.balancing.live_view import service_of
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.orca import OrcaLoad, find_weights
 from quaestor_actors.core.location import Location, Registration
@@ -160,7 +161,7 @@ class Traffic:
             now: The time.
         """
         location = registration.location
-        key = _service_of(location)
+        key = service_of(location)
         if (service := self._services.get(key)) is None:
             service = self._services[key] = _Service(spec=self._find_spec(key))
             if service.spec.affinity_key is not None:
@@ -179,7 +180,7 @@ class Traffic:
     def forget(self, registration: Registration, *, now: float) -> list[Effect]:
         """Drop a member that no longer serves: the next process at its address begins anew."""
         location = registration.location
-        key = _service_of(location)
+        key = service_of(location)
         service = self._services.get(key)
         if service is None or service.members.pop(location, None) is None:
             return []
@@ -196,7 +197,7 @@ class Traffic:
 
     def take_load_report(self, location: Location, report: LoadReport, *, now: float) -> list[Effect]:
         """Take a member's own report, with the calls that have ended since the previous one."""
-        key = _service_of(location)
+        key = service_of(location)
         service, member = self._find(location)
         if service is None or member is None:
             return []
@@ -320,7 +321,7 @@ class Traffic:
         return service.orca_weights.get(location)
 
     def _find(self, location: Location) -> tuple[_Service | None, _Member | None]:
-        service = self._services.get(_service_of(location))
+        service = self._services.get(service_of(location))
         return service, None if service is None else service.members.get(location)
 
     def _record(
@@ -388,7 +389,3 @@ def _compute_shares(service: _Service, now: float) -> dict[Location, float]:
 def _drop_client(service: _Service, client: str) -> None:
     if (known := service.clients.pop(client, None)) is not None:
         service.running -= Counter(known[1])
-
-
-def _service_of(location: Location) -> Service:
-    return location.scope, location.service_name
