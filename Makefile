@@ -22,7 +22,7 @@ DEBIAN_ETCD := $(VENV)/debian-etcd
 # The same for every VENV: tests look for it there.
 GRPCURL := .venv/grpcurl/bin/grpcurl
 NODE_BIN := $(VENV)/node/node_modules/.bin
-PAGE := quaestor_actors/cli/page
+PAGE := quaestor_actors/web/page
 
 # The versions that everything is set up with. What the package accepts is in pyproject.toml.
 VERSIONS := requirements/tested.txt

@@ -1,7 +1,7 @@
 """All errors that this project raises on purpose, in one small tree.
 
 An error has its facts as fields, and builds its message from them. The command line maps each class to an exit code, in
-`quaestor_actors.cli.exit_codes`.
+`quaestor_actors.operations.exit_codes`.
 """
 
 from __future__ import annotations

@@ -35,10 +35,10 @@ from quaestor_actors.errors import (
     NoSuchActorError,
     NotRunningError,
 )
-from quaestor_actors.system.network import settings
-from quaestor_actors.system.network.actor_system import Connection, attach
-from quaestor_actors.system.network.host_endpoint import HOST_CLOCK_SKEW_S
-from quaestor_actors.system.network.running_clusters import cookie_of, find_own_cluster, record_of
+from quaestor_actors.transport import settings
+from quaestor_actors.transport.actor_system import Connection, attach
+from quaestor_actors.transport.host_endpoint import HOST_CLOCK_SKEW_S
+from quaestor_actors.transport.running_clusters import cookie_of, find_own_cluster, record_of
 
 TIMEOUT_S = 5.0
 

@@ -9,8 +9,8 @@ from pathlib import Path
 from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.adapters.records.event_log import EventLog
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.files import bounded
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.util import bounded
+from quaestor_actors.util.bounded import UnresponsiveError
 
 MOST_WAITING = 1000
 """The largest number of waiting events. Older ones are dropped, and an event records their number."""

@@ -27,8 +27,8 @@ from quaestor_actors.adapters.output.own_output import without_blocking
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
-from quaestor_actors.serving import ports
-from quaestor_actors.serving.ports import Holder
+from quaestor_actors.util import ports
+from quaestor_actors.util.ports import Holder
 
 P = ParamSpec("P")
 Made = TypeVar("Made")
@@ -83,7 +83,7 @@ class Processes(Protocol):
 
 
 class Ports(Protocol):
-    """The questions about ports. `serving.ports` documents each of them."""
+    """The questions about ports. `util.ports` documents each of them."""
 
     def is_taken(self, host_name: str, port: int) -> bool:
         """Return whether a process listens on a port."""

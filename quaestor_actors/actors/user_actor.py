@@ -21,10 +21,10 @@ from quaestor_actors.actors.messages.user_actor import (
     packed,
     unpacked,
 )
-from quaestor_actors.adapters.actor_class import load_actor_class
+from quaestor_actors.adapters.members.actor_class import load_actor_class
 from quaestor_actors.core.hosts.finding import Trouble
 from quaestor_actors.errors import ActorClassError, MessageError
-from quaestor_actors.files.folder_names import folder_of_release
+from quaestor_actors.util.directory_names import folder_of_release
 
 PATIENCE_S = 5.0
 """How long messages wait for an actor that is not running before they count as undelivered."""

@@ -1,92 +1,11 @@
-"""Loads the class of a user's actor.
+"""Runs `adapters.members.actor_class` as a program.
 
-Only the process of that actor loads the class. To check a configuration, a separate process tries it out
-(`python -m quaestor_actors.adapters.actor_class`), so the reader of the configuration need not trust the user's code.
-The trial creates no actor, because a constructor may open something that can be open only once, such as a device.
+A running launcher starts it by this name, also after an upgrade of the package. So this module must not move.
 """
 
-from __future__ import annotations
-
-import inspect
-import json
-import os
 import sys
-from collections.abc import Mapping
-from difflib import get_close_matches
-from functools import reduce
-from importlib import import_module
-from typing import Any
 
-from quaestor_actors.actor import Actor, required_by
-from quaestor_actors.errors import ActorClassError, ActorModuleMissingError
-
-
-def load_actor_class(class_name: str, *, folder: str | None, settings: Mapping[str, Any]) -> type[Actor]:
-    """Return a class after checking that its constructor takes these settings.
-
-    Args:
-        class_name: `package.module:Class`.
-        folder: the last place to search for the module; None: there is no further place.
-        settings: the arguments of the constructor, by name.
-
-    Raises:
-        ActorClassError: the class cannot be imported, is not an actor, or takes other settings.
-    """
-    module_name, _, attribute = class_name.partition(":")
-    if folder is not None and folder not in sys.path:
-        # At the end, so that no file there hides another module.
-        sys.path.append(folder)
-    module = _imported(module_name, folder)
-    try:
-        found = reduce(getattr, attribute.split("."), module)
-    except AttributeError as error:
-        public = [name for name, value in vars(module).items() if isinstance(value, type) and not name.startswith("_")]
-        close = get_close_matches(attribute, public, n=1)
-        hint = f" (did you mean {close[0]}?)" if close else ""
-        raise ActorClassError(f"{module_name} has no {attribute}{hint}") from error
-    if not (isinstance(found, type) and issubclass(found, Actor)):
-        raise ActorClassError(f"{class_name} is not a subclass of quaestor_actors.actor.Actor")
-    try:
-        inspect.signature(found).bind(**settings)
-    except TypeError as error:
-        raise ActorClassError(f"{class_name} does not take these settings: {error}") from error
-    return found
-
-
-def _imported(module_name: str, folder: str | None) -> Any:
-    try:
-        return import_module(module_name)
-    except ModuleNotFoundError as error:
-        if error.name is not None and f"{module_name}.".startswith(f"{error.name}."):
-            beside = "" if folder is None else "put it beside the configuration, "
-            remedy = f"{beside}install it beside quaestor-actors, or add its directory to PYTHONPATH"
-            raise ActorModuleMissingError(f"there is no module {error.name}; {remedy}") from error
-        raise ActorClassError(f"{module_name} cannot be imported: {_brief(error)}") from error
-    except (Exception, SystemExit) as error:
-        raise ActorClassError(f"{module_name} cannot be imported: {_brief(error)}") from error
-
-
-def _brief(error: BaseException) -> str:
-    first_line = str(error).partition("\n")[0][:200]
-    return f"{type(error).__name__}: {first_line}" if first_line else type(error).__name__
-
-
-def main() -> int:
-    """Try out the class that standard input describes; print its fault or its required capabilities as JSON."""
-    request = json.load(sys.stdin)
-    # The module of the class may print. Its output must not mix with the answer.
-    answer = os.dup(sys.stdout.fileno())
-    null = os.open(os.devnull, os.O_WRONLY)
-    os.dup2(null, sys.stdout.fileno())
-    result: dict[str, Any]
-    try:
-        found = load_actor_class(request["class"], folder=request["folder"], settings=request["settings"])
-        result = {"requires": [str(each) for each in required_by(found)]}
-    except ActorClassError as error:
-        result = {"problem": str(error), "mayPass": isinstance(error, ActorModuleMissingError)}
-    os.write(answer, json.dumps(result).encode())
-    return 0
-
+from quaestor_actors.adapters.members.actor_class import main
 
 if __name__ == "__main__":
     sys.exit(main())

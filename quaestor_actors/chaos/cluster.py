@@ -15,7 +15,6 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Self
 
-from quaestor_actors import system_calls
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.adapters.members import processes
@@ -28,6 +27,7 @@ from quaestor_actors.chaos.processes import Marks, ProcessSnapshot, SeenProcess,
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError, QuaestorError
+from quaestor_actors.util import system_calls
 
 _LAUNCH = (
     "import sys; from quaestor_actors.chaos.clock import go_by; go_by(sys.argv.pop(1)); "

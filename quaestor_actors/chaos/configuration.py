@@ -26,8 +26,8 @@ from quaestor_actors.config.yaml.report import Report
 from quaestor_actors.config.yaml.values import is_null
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
 from quaestor_actors.errors import ConfigError, OperationError
-from quaestor_actors.files.etcd_program import find_any_etcd
-from quaestor_actors.serving import ports
+from quaestor_actors.util import ports
+from quaestor_actors.util.etcd_program import find_any_etcd
 
 ENDED_JOBS = "ended-jobs"
 """The file in which the member `Jobs` reports jobs that have ended too early."""

@@ -22,7 +22,7 @@ from quaestor_actors.chaos.cluster import ChaosCluster
 from quaestor_actors.chaos.configuration import Copy
 from quaestor_actors.chaos.plan import ConfigVariant, Fault, NotPossibleError, PlannedFault, Target
 from quaestor_actors.chaos.processes import SeenProcess
-from quaestor_actors.serving import ports
+from quaestor_actors.util import ports
 
 _NEEDED_FOR_ANSWERS = frozenset({Target.LAUNCHER, Target.ACTOR_SYSTEM, Target.ROOT, Target.BALANCER})
 """While one of these hangs or is replaced, clients may get no answers: the end of the others ends the balancer."""

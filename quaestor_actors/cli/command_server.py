@@ -22,11 +22,11 @@ from typing import NoReturn, TextIO
 
 import setproctitle
 
-from quaestor_actors import system_calls
 from quaestor_actors.cli import handover, verbs
-from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.loaded_code import LoadedCode
-from quaestor_actors.system.guardian.command_door import is_own
+from quaestor_actors.daemon.launcher.command_door import is_own
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.util import system_calls
 
 IDLE_S = 10.0
 """This process ends after this time without a command. It takes memory, and the launcher forks another one quickly."""

@@ -14,7 +14,7 @@ import os
 import sys
 import time
 
-from quaestor_actors import system_calls
+from quaestor_actors.util import system_calls
 
 VERBS = frozenset(
     {

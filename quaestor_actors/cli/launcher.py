@@ -17,21 +17,21 @@ from quaestor_actors.adapters.output.own_output import without_blocking
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli import handover
 from quaestor_actors.cli.loaded_code import LoadedCode
+from quaestor_actors.core.changes.plan import Plan
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.operator.plan import Plan
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.files import running_code
-from quaestor_actors.system.guardian.command_door import CommandDoor
-from quaestor_actors.system.guardian.configuration_source import Source
-from quaestor_actors.system.guardian.console import Console, LinesForPeople, News
-from quaestor_actors.system.guardian.guardian import Guardian, GuardianReport
-from quaestor_actors.system.network.running_clusters import command_for
+from quaestor_actors.daemon.launcher.command_door import CommandDoor
+from quaestor_actors.daemon.launcher.configuration_source import Source
+from quaestor_actors.daemon.launcher.console import Console, LinesForPeople, News
+from quaestor_actors.daemon.launcher.loop import Guardian, GuardianReport
+from quaestor_actors.transport.running_clusters import command_for
+from quaestor_actors.util import running_code
 
 if TYPE_CHECKING:
     import socket
 
-    from quaestor_actors.cli.drawing.progress import Progress
+    from quaestor_actors.cli.terminal.progress_line import Progress
 
 
 class Narrator:
@@ -95,8 +95,8 @@ class Narrator:
         """Show on a terminal which members delay the stop of the cluster; elsewhere the lines for changes suffice."""
         if self._terminal is None:
             return
-        from quaestor_actors.cli.drawing.progress import Progress
-        from quaestor_actors.cli.goals.goals import blockers_of_shutdown, first_of
+        from quaestor_actors.cli.terminal.progress_line import Progress
+        from quaestor_actors.operations.waiting.goals import blockers_of_shutdown, first_of
 
         self._progress = self._progress or Progress(self._terminal, is_drawn=True)
         blockers = blockers_of_shutdown(self._members.values(), self._agents, time.time())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 _INTERRUPTED = 130
-"""As in `cli.exit_codes`, which takes longer to import."""
+"""As in `operations.exit_codes`, which takes longer to import."""
 
 
 def main() -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.files.folder_names import current_folder, stable_name
+from quaestor_actors.util.directory_names import current_folder, stable_name
 
 directory_option = click.option(
     "-c",

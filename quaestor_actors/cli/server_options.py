@@ -5,21 +5,16 @@ The server need not be one of quaestor's.
 
 from __future__ import annotations
 
-import os
 import re
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass
+from collections.abc import Callable
 from functools import wraps
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from quaestor_actors.cli.options import Seconds
 from quaestor_actors.core.location import join_address
-
-if TYPE_CHECKING:
-    import grpc
+from quaestor_actors.operations.queries.server_access import Access
 
 LAST_PORT = 65535
 _ADDRESS = re.compile(r"(?:\[(?P<bracketed>[^\]]+)\]|(?P<plain>[^:\[\]\s/]+)):(?P<port>[1-9][0-9]{0,4})", re.ASCII)
@@ -40,48 +35,6 @@ def parsed_address(text: str) -> tuple[str, int]:
 def address_of(_context: click.Context, _parameter: click.Parameter, text: str | None) -> str | None:
     """Return an address in gRPC's form; this is the callback of an argument or an option."""
     return None if text is None else join_address(*parsed_address(text))
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Access:
-    """How to connect to a server, and how long to wait for its answer."""
-
-    timeout_s: float
-    use_tls: bool = False
-    ca_certificate: str | None = None
-    client_certificate: str | None = None
-    client_key: str | None = None
-    server_name: str | None = None
-
-    @contextmanager
-    def channel(self, address: str) -> Iterator[grpc.Channel]:
-        """Return a channel to a server, which connects with the first call.
-
-        Raises:
-            OperationError: a file that the options name cannot be used.
-        """
-        # Otherwise gRPC itself prints a line about a refused certificate. It reads this when it is imported.
-        os.environ.setdefault("GRPC_VERBOSITY", "NONE")
-        # Importing gRPC is slow: help and usage errors do without it.
-        import grpc
-
-        # The server is in the internal network; a proxy from the environment is for the internet.
-        options: list[tuple[str, Any]] = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
-        if not self.use_tls:
-            with grpc.insecure_channel(address, options=options) as channel:
-                yield channel
-            return
-        from quaestor_actors.adapters.connections.tls import channel_credentials
-
-        credentials = channel_credentials(
-            ca_certificate_file=self.ca_certificate,
-            client_certificate=self.client_certificate,
-            client_private_key_file=self.client_key,
-        )
-        if self.server_name is not None:
-            options.append(("grpc.ssl_target_name_override", self.server_name))
-        with grpc.secure_channel(address, credentials, options=options) as channel:
-            yield channel
 
 
 def _file(name: str, purpose: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:

@@ -16,14 +16,14 @@ from pathlib import Path
 from quaestor_actors.adapters.machine.file_writers import FileWriters
 from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
 from quaestor_actors.adapters.records.launchers import BALANCER_ALONE
-from quaestor_actors.cli.asking.configuration import Reader, Reading
+from quaestor_actors.core.changes import unfinished_files
+from quaestor_actors.core.changes.plan import lacks_nothing_new
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, usual_name
-from quaestor_actors.core.operator import unfinished_files
-from quaestor_actors.core.operator.plan import lacks_nothing_new
+from quaestor_actors.daemon.launcher.listening_ports import check_new_ports
 from quaestor_actors.errors import ConfigError, ConflictError, OperationError
-from quaestor_actors.files import bounded, paths
-from quaestor_actors.files.folder_names import current_folder, stable_name
-from quaestor_actors.system.guardian.listening_ports import check_new_ports
+from quaestor_actors.operations.queries.configuration import Reader, Reading
+from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.directory_names import current_folder, stable_name
 
 WRITER_WAIT_S = 30.0
 """How long a launcher without a configuration in force waits for a file that is being written."""

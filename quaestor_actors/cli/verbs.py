@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
-from quaestor_actors.cli.exit_codes import ExitCode, exit_code
 from quaestor_actors.errors import OperationError, QuaestorError
+from quaestor_actors.operations.advice import cluster_option_reader
+from quaestor_actors.operations.exit_codes import ExitCode, exit_code
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -152,6 +153,11 @@ def with_example_last(command: click.Command) -> click.Command:
     return command
 
 
+def _read_cluster_option() -> str | None:
+    context = click.get_current_context(silent=True)
+    return None if context is None else context.params.get("name")
+
+
 class LazyGroup(click.Group):
     """The verbs; a verb's module is imported only when the verb is used, so that help appears at once."""
 
@@ -174,6 +180,7 @@ class LazyGroup(click.Group):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the verb."""
+        cluster_option_reader.set(_read_cluster_option)
         with _handling_output_errors():
             return super().invoke(ctx)
 

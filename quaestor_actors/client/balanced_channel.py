@@ -24,7 +24,7 @@ from quaestor_actors.client.connections import CHANNEL_OPTIONS, Connections
 from quaestor_actors.client.errors import CallCancelledError, ClientError
 from quaestor_actors.client.routing import Ask, Attempts, Pace, Router, Try
 from quaestor_actors.client.service_location import ServiceLocation
-from quaestor_actors.serving.tracing import past_interceptors, with_trace
+from quaestor_actors.util.tracing import past_interceptors, with_trace
 
 log = logging.getLogger(__name__)
 

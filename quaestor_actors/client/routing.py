@@ -25,7 +25,7 @@ from quaestor_actors.client.errors import (
 from quaestor_actors.client.rotation import TOO_SLOW
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.client.service_watch import ServiceWatches, WatchState
-from quaestor_actors.serving.server_errors import SERVER_ERRORS
+from quaestor_actors.util.server_errors import SERVER_ERRORS
 
 LOOK_AGAIN_S = 0.15
 """The pause after there was no location, or only those where the call has failed.

@@ -27,7 +27,7 @@ from quaestor_actors.client.host_calls import HostCalls
 from quaestor_actors.client.rotation import TOO_SLOW, Question, Rotation
 from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, PollServiceRequest, PollServiceResponse
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
-from quaestor_actors.serving.tracing import past_interceptors
+from quaestor_actors.util.tracing import past_interceptors
 
 HOLD_S = 1.0
 LONGEST_HOLD_S = 3.0

@@ -14,7 +14,7 @@ import grpc
 
 from quaestor_actors.cluster.leader_address import Paths, address_of, other_leader
 from quaestor_actors.cluster.member import Member
-from quaestor_actors.serving.tracing import past_interceptors, with_trace
+from quaestor_actors.util.tracing import past_interceptors, with_trace
 
 LEADER_KEY = "quaestor-leader"
 """The trailer with the leader's address."""

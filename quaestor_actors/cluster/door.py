@@ -13,7 +13,7 @@ import struct
 from collections.abc import Iterator
 from typing import Any
 
-from quaestor_actors.serving.peers_folder import FOLDER_VARIABLE, SOCKET_NAME, folder_of
+from quaestor_actors.util.peers_directory import FOLDER_VARIABLE, SOCKET_NAME, folder_of
 
 __all__ = [
     "FOLDER_VARIABLE",

@@ -17,7 +17,7 @@ from quaestor_actors.cluster.log import log
 from quaestor_actors.cluster.membership import Membership
 from quaestor_actors.cluster.peer import Peer, Sender
 from quaestor_actors.cluster.terms import boot_clock
-from quaestor_actors.serving.tracing import continued
+from quaestor_actors.util.tracing import continued
 
 MOST_THREADS = 10
 """So many messages are handled at once. The others wait."""

@@ -13,7 +13,7 @@ from quaestor_actors.cluster.peer import Peer
 from quaestor_actors.cluster.terms import boot_clock
 from quaestor_actors.cluster.view import marked
 from quaestor_actors.cluster.wish import json_object
-from quaestor_actors.serving.tracing import trace_context
+from quaestor_actors.util.tracing import trace_context
 
 ANSWER_TIMEOUT_S = 10.0
 SPARE_S = 1.0

@@ -16,8 +16,8 @@ from quaestor_actors.config.yaml.values import shown
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import ActorSpec
 from quaestor_actors.core.tree.user_actor_hosts import hosts_of, lacking
-from quaestor_actors.files import running_code
-from quaestor_actors.files.folder_names import folder_of_release, release_of
+from quaestor_actors.util import running_code
+from quaestor_actors.util.directory_names import folder_of_release, release_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -28,9 +28,9 @@ from quaestor_actors.core.spec import (
     ShutdownAction,
     StopSpec,
 )
-from quaestor_actors.files import bounded
-from quaestor_actors.files.bounded import UnresponsiveError
-from quaestor_actors.files.folder_names import followed, release_of
+from quaestor_actors.util import bounded
+from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.directory_names import followed, release_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

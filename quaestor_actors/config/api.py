@@ -12,10 +12,10 @@ from quaestor_actors.config.checks.private_file import Need, read_private_file
 from quaestor_actors.config.keys.models import ApiKeys, ClusterKeys
 from quaestor_actors.config.keys.sections import Section
 from quaestor_actors.config.server import read_server
-from quaestor_actors.core.operator.api_access import find_unknown_agents
+from quaestor_actors.core.access.api_access import find_unknown_agents
 from quaestor_actors.core.spec import ApiSpec
-from quaestor_actors.files.paths import absolute
-from quaestor_actors.files.secret_file import PRIVATE
+from quaestor_actors.util.paths import absolute
+from quaestor_actors.util.secret_file import PRIVATE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -48,7 +48,7 @@ from quaestor_actors.core.spec import (
     StoreSpec,
 )
 from quaestor_actors.errors import ConfigError
-from quaestor_actors.files import running_code
+from quaestor_actors.util import running_code
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -89,7 +89,7 @@ _OF_PROBES = frozenset(
 _OUR_RANKINGS = frozenset({"least_loaded", "original"})
 
 _NO_MODULE = 3
-"""Exit code of `adapters.ranking_plugin` when the module of a ranking is missing."""
+"""Exit code of `adapters.balancing.ranking_plugin` when the module of a ranking is missing."""
 
 _RANKING_TRIAL_S = 10.0
 """Longer than any import should take."""

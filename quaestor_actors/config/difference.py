@@ -12,7 +12,7 @@ from quaestor_actors.config.yaml.document import document_of
 from quaestor_actors.config.yaml.report import Report
 from quaestor_actors.config.yaml.text import LINE_BREAK, decoded
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator.secrets import MASK, is_secret, masked
+from quaestor_actors.core.secrets.configuration_masking import MASK, is_secret, masked
 
 _CONTEXT: Final = 3
 """Unchanged lines around a change, as in `diff -u`."""

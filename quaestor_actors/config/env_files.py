@@ -14,11 +14,11 @@ from quaestor_actors.config.checks.private_file import Need, read_private_file
 from quaestor_actors.config.files import report_stand_in
 from quaestor_actors.config.yaml.report import Place
 from quaestor_actors.config.yaml.text import LINE_BREAK, place_at, text_in
-from quaestor_actors.core.operator.secrets import is_rest_of_key
-from quaestor_actors.files.bounded import UnresponsiveError
-from quaestor_actors.files.folder_names import followed
-from quaestor_actors.files.paths import absolute, require_answer
-from quaestor_actors.files.secret_file import ENV_FILE
+from quaestor_actors.core.secrets.configuration_masking import is_rest_of_key
+from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.directory_names import followed
+from quaestor_actors.util.paths import absolute, require_answer
+from quaestor_actors.util.secret_file import ENV_FILE
 
 if TYPE_CHECKING:
     from quaestor_actors.config.files import ConfigFiles

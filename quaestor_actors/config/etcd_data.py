@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from quaestor_actors.core.etcd.flags import STARTED_FILE, flag_of, flags_of
-from quaestor_actors.files import bounded
-from quaestor_actors.files.bounded import UnresponsiveError
-from quaestor_actors.files.folder_names import current_folder
-from quaestor_actors.files.paths import absolute, is_folder, require_answer
+from quaestor_actors.util import bounded
+from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.directory_names import current_folder
+from quaestor_actors.util.paths import absolute, is_folder, require_answer
 
 if TYPE_CHECKING:
     from quaestor_actors.config.keys.agents import AgentSection

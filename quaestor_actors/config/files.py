@@ -14,10 +14,10 @@ from quaestor_actors.config.locate import configuration_file, leading_file, warn
 from quaestor_actors.config.yaml.document import document_of, read_bytes
 from quaestor_actors.config.yaml.report import Place, one_line
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, Configuration, matches, usual_name
-from quaestor_actors.files import bounded
-from quaestor_actors.files.bounded import NO_ANSWER, UnresponsiveError
-from quaestor_actors.files.folder_names import links_in, stable_name, still_there
-from quaestor_actors.files.paths import absolute, name_pattern, seems_to_exist
+from quaestor_actors.util import bounded
+from quaestor_actors.util.bounded import NO_ANSWER, UnresponsiveError
+from quaestor_actors.util.directory_names import links_in, stable_name, still_there
+from quaestor_actors.util.paths import absolute, name_pattern, seems_to_exist
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Mapping

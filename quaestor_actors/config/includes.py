@@ -15,7 +15,7 @@ from quaestor_actors.config.yaml.document import MAX_BYTES
 from quaestor_actors.config.yaml.lists import as_list
 from quaestor_actors.config.yaml.report import place_of
 from quaestor_actors.config.yaml.values import described, is_null, shown
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.util.bounded import UnresponsiveError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

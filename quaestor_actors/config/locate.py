@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from quaestor_actors.config.yaml.report import Place, one_line
 from quaestor_actors.core.configuration import CLUSTER_FILE, LOAD_BALANCER_FILE, usual_name
 from quaestor_actors.errors import ConfigError, ConfigFault
-from quaestor_actors.files.paths import is_file, require_answer
+from quaestor_actors.util.paths import is_file, require_answer
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import Report

@@ -43,7 +43,7 @@ from quaestor_actors.core.etcd.flags import (
 )
 from quaestor_actors.core.etcd.upkeep import own_arguments
 from quaestor_actors.core.location import ClientTls
-from quaestor_actors.files.etcd_program import version_of
+from quaestor_actors.util.etcd_program import version_of
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import Report

@@ -15,10 +15,10 @@ from quaestor_actors.config.keys.models import MailKeys, NotifyKeys, WebhookKeys
 from quaestor_actors.config.keys.plain_data import plain_data
 from quaestor_actors.config.keys.sections import read_entries, read_section
 from quaestor_actors.core.alerts.placeholders import NAMES, secrets_in, secrets_named, texts_in, without_placeholders
-from quaestor_actors.core.operator.secrets import masked
+from quaestor_actors.core.secrets.configuration_masking import masked
 from quaestor_actors.core.spec import IncidentKind, MailSpec, ReceiverSpec, WebhookSpec
-from quaestor_actors.files.paths import absolute
-from quaestor_actors.files.secret_file import PRIVATE
+from quaestor_actors.util.paths import absolute
+from quaestor_actors.util.secret_file import PRIVATE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -12,8 +12,8 @@ from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER
 from quaestor_actors.core.etcd.password_file import MAX_BYTES, password_in
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.spec import KEY_VALUE_STORE, StoreSpec
-from quaestor_actors.files.paths import absolute
-from quaestor_actors.files.secret_file import PASSWORD
+from quaestor_actors.util.paths import absolute
+from quaestor_actors.util.secret_file import PASSWORD
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

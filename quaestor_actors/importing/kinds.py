@@ -9,12 +9,12 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
-from quaestor_actors.files.paths import is_folder
 from quaestor_actors.importing.agents import Import, Note
 from quaestor_actors.importing.notes import listed
 from quaestor_actors.importing.source import Origin, Sources, absolute
 from quaestor_actors.importing.tools import docker_compose, pm2, process_compose, procfile, supervisord, systemd
 from quaestor_actors.importing.tools.systemd_units import template_of
+from quaestor_actors.util.paths import is_folder
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from quaestor_actors.config.yaml.values import TRUTHS, shown
-from quaestor_actors.core.operator.scaling import MOST_MEMBERS
+from quaestor_actors.core.changes.scaling import MOST_MEMBERS
 from quaestor_actors.core.spec import BYTES_PER_MEGABYTE
 from quaestor_actors.importing.references import NoCounterpartError
 

@@ -13,8 +13,8 @@ from typing import Final
 from quaestor_actors.config.yaml.report import one_line
 from quaestor_actors.config.yaml.text import LINE_BREAK, NO_TEXT, text_in
 from quaestor_actors.errors import ConfigError, ConfigFault
-from quaestor_actors.files import paths
-from quaestor_actors.files.folder_names import current_folder
+from quaestor_actors.util import paths
+from quaestor_actors.util.directory_names import current_folder
 
 MOST_BYTES: Final = 2 * 1024 * 1024
 

@@ -11,11 +11,11 @@ from typing import Final
 
 from dotenv.parser import parse_stream
 
-from quaestor_actors.files.paths import is_file
 from quaestor_actors.importing.agents import Entry
 from quaestor_actors.importing.references import NoCounterpartError, has_marks, reference
 from quaestor_actors.importing.settings import Settings
 from quaestor_actors.importing.source import Origin, Sources
+from quaestor_actors.util.paths import is_file
 
 _VARIABLE: Final = re.compile(r"\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)((?:[^{}]|\{[^{}]*\})*)\})", re.ASCII)
 

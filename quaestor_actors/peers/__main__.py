@@ -17,9 +17,9 @@ from quaestor_actors.adapters.machine.disk_faults import fault_of
 from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.cluster.door import FOLDER_VARIABLE, SERVICE_VARIABLES, folder_of
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files import running_code
-from quaestor_actors.peers.folder import DaemonFolder, lock_folder
+from quaestor_actors.peers.directory import DaemonFolder, lock_folder
 from quaestor_actors.peers.keeper import keep_running, start_etcd
+from quaestor_actors.util import running_code
 
 LOG_NAME = "daemon.log"
 LOG_BYTES = 1_000_000

@@ -19,7 +19,7 @@ from quaestor_actors.adapters.machine.boot_clock import boot_clock
 from quaestor_actors.adapters.records.cluster_marks import ProcessMark, Role
 from quaestor_actors.cluster.door import Message
 from quaestor_actors.peers.connection import Connection
-from quaestor_actors.peers.folder import BACKLOG, DaemonFolder, has_socket, remove_socket
+from quaestor_actors.peers.directory import BACKLOG, DaemonFolder, has_socket, remove_socket
 from quaestor_actors.peers.own_etcd import OwnEtcd
 from quaestor_actors.peers.parts import Parts
 from quaestor_actors.peers.records import Records

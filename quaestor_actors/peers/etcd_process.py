@@ -18,8 +18,8 @@ from typing import NamedTuple, NoReturn
 from quaestor_actors.adapters.etcd.first_start import LOST_LOG, has_lost_log, undo_unfinished_start
 from quaestor_actors.adapters.keeper.program import execute_etcd
 from quaestor_actors.core.etcd.flags import PREFIX
-from quaestor_actors.files import running_code
-from quaestor_actors.files.etcd_program import version_of
+from quaestor_actors.util import running_code
+from quaestor_actors.util.etcd_program import version_of
 
 ALONE_NAME = "etcd"
 """The name of the etcd for groups on this machine alone. Its files begin with that."""

@@ -29,7 +29,7 @@ from quaestor_actors.errors import OperationError
 from quaestor_actors.peers.etcd_process import become, begin
 from quaestor_actors.peers.linked_hosts import LinkedHosts, describe_etcd, locate_files
 from quaestor_actors.peers.links import Link, LinkPlan
-from quaestor_actors.serving.ports import addresses_of
+from quaestor_actors.util.ports import addresses_of
 
 
 class HostPlan(NamedTuple):

@@ -17,8 +17,8 @@ from pathlib import Path
 from quaestor_actors.adapters.etcd.program import choose_etcd
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
 from quaestor_actors.core.etcd.choice import NoEtcdError
+from quaestor_actors.peers.directory import DaemonFolder, has_socket
 from quaestor_actors.peers.etcd_process import ALONE_NAME, fork_etcd
-from quaestor_actors.peers.folder import DaemonFolder, has_socket
 
 PAUSE_S = 0.02
 """The pause before the next start. It doubles, up to `MOST_PAUSE_S`, if the daemon has not run for `SETTLED_S`."""

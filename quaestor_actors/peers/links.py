@@ -22,9 +22,9 @@ from quaestor_actors.adapters.records.store_file import IDENTITY_NAME
 from quaestor_actors.cluster.door import Message
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files.secret_file import COOKIE, describe_failure, load_secret
 from quaestor_actors.peers.background import in_background
 from quaestor_actors.peers.streams import ForeignCookieError, UnreachableError, Way, Writer
+from quaestor_actors.util.secret_file import COOKIE, describe_failure, load_secret
 
 SERVICE = "quaestor.Peers"
 METHOD = "Talk"

@@ -14,7 +14,6 @@ import signal
 import time
 from pathlib import Path
 
-from quaestor_actors import system_calls
 from quaestor_actors.adapters.etcd.members import EtcdMembers
 from quaestor_actors.adapters.etcd.program import choose_etcd
 from quaestor_actors.adapters.keeper.care import EtcdCare
@@ -25,6 +24,7 @@ from quaestor_actors.core.etcd.upkeep import UpkeepRules
 from quaestor_actors.core.location import UNIX_SCHEME
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.peers.etcd_process import ALONE, EtcdPlan, spawn_etcd
+from quaestor_actors.util import system_calls
 
 SPEC = StoreSpec(endpoints=((f"{UNIX_SCHEME}localhost:1", 0),))
 """The address is relative to the daemon's folder, which is its working directory. etcd wants a name and a number."""

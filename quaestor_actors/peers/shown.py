@@ -13,9 +13,9 @@ from quaestor_actors.core.location import Location, join_address
 from quaestor_actors.core.peers.group import Group
 from quaestor_actors.core.peers.peer import Peer, to_document
 from quaestor_actors.core.spec import StoreSpec
-from quaestor_actors.files import running_code
 from quaestor_actors.peers.group_session import GroupSession, leader_document
 from quaestor_actors.peers.parts import Parts
+from quaestor_actors.util import running_code
 
 
 def shown(sessions: Iterable[GroupSession], parts: Parts) -> dict[str, Any]:

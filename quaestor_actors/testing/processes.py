@@ -10,7 +10,7 @@
     assert system.is_readable(watched.pidfd)
     assert system.reap(watched).reason == "killed by SIGKILL"
 
-`FakeProcesses` has the functions of `adapters.members.processes` and `serving.ports`, and passes the same contract
+`FakeProcesses` has the functions of `adapters.members.processes` and `util.ports`, and passes the same contract
 test. The other methods are for the test.
 """
 
@@ -28,8 +28,8 @@ from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.errors import SpawnError
-from quaestor_actors.serving.ports import Holder
 from quaestor_actors.testing.clock import FakeClock
+from quaestor_actors.util.ports import Holder
 
 FIRST_DESCRIPTOR = 2_000_000
 """The descriptors of fakes are numbers that no open file has."""
@@ -324,7 +324,7 @@ class FakeProcesses:
         """Return the resident memory of a live process."""
         return None if self.start_ticks(pid) is None else self._table[pid].resident_bytes
 
-    # The functions of `serving.ports`
+    # The functions of `util.ports`
 
     def is_taken(self, host_name: str, port: int) -> bool:  # noqa: ARG002 - the interface of the real function
         """Return whether a live process listens on a port."""

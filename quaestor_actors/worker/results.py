@@ -6,7 +6,7 @@ from time import monotonic
 
 import grpc
 
-from quaestor_actors.serving.server_errors import SERVER_ERRORS
+from quaestor_actors.util.server_errors import SERVER_ERRORS
 from quaestor_actors.worker.load import ServiceLoad
 
 EARLY_S = 0.02

@@ -22,7 +22,7 @@ from grpc_reflection.v1alpha import reflection
 
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
-from quaestor_actors.serving.ports import addresses_of, try_to_bind
+from quaestor_actors.util.ports import addresses_of, try_to_bind
 from quaestor_actors.worker import shared_port
 from quaestor_actors.worker.cancellation import CancellableRequests, ProcessAdministration
 from quaestor_actors.worker.counting import Count, CountedMethods, CountRequests, behaviour_of, counted, with_behaviour

@@ -38,7 +38,7 @@ from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
 from quaestor_actors.actors.messages.launcher import Step
 from quaestor_actors.actors.messages.operator import CommandRequest, ReloadRequest, ScaleRequest
-from quaestor_actors.core.operator.plan import Plan
+from quaestor_actors.core.changes.plan import Plan
 
 REST_S = 60
 """Without further disturbance, every change has ended after this time."""

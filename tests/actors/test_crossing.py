@@ -31,16 +31,16 @@ from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.launcher import Step
 from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.core import crossing
+from quaestor_actors.core.changes.plan import Plan
+from quaestor_actors.core.changes.scaling import Unscalable
 from quaestor_actors.core.crossing import Crossing, restored, trouble_with
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.hosts.finding import ActorStanding, Trouble
 from quaestor_actors.core.job.record import Run
-from quaestor_actors.core.operator.plan import Plan
-from quaestor_actors.core.operator.scaling import Unscalable
 from quaestor_actors.core.spec import ApplyChanges
-from quaestor_actors.system.network import wire
-from quaestor_actors.system.network.sealing import RejectedFrameError
-from quaestor_actors.system.network.transport import _unpickled
+from quaestor_actors.transport import wire
+from quaestor_actors.transport.sealing import RejectedFrameError
+from quaestor_actors.transport.transport import _unpickled
 
 GOLDEN = Path(__file__).parent / "golden"
 RECORDED = GOLDEN / "crossing-1.txt"

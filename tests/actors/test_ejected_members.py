@@ -11,9 +11,9 @@ from support.simple_outside import RecordingBalancer
 from support.simple_tree import SimpleTree, agent
 from support.told_people import People, receiver
 
+from quaestor_actors.actors.alerts.alert_conditions import STEADY_S, LastViews
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.loads import LoadsReply
-from quaestor_actors.actors.present_troubles import STEADY_S, LastViews
 from quaestor_actors.adapters.balancing.balancer import BalancerStatus
 from quaestor_actors.core.balancing.ejection import Calls, Ejection, MemberErrors
 from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRestored

@@ -16,9 +16,9 @@ from support.simple_tree import SimpleTree, agent, cluster
 from quaestor_actors.actors.event_ring import MOST_WAITING, EventRing
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.view import ActorView
-from quaestor_actors.actors.root.events import of_actors
 from quaestor_actors.core.restart import Intensity
 from quaestor_actors.core.spec import RestartSpec
+from quaestor_actors.daemon.root.events import of_actors
 
 Start = Callable[..., SimpleTree]
 Row = tuple[str, str | None, str, str]

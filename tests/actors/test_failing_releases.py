@@ -15,9 +15,9 @@ from support.simple_tree import SimpleTree, agent, cluster, simple_tree
 
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.launcher import ChangeJudged, Reload
-from quaestor_actors.core.change.planning import RunningMember, plan_change
+from quaestor_actors.core.changes.planning import RunningMember, plan_change
+from quaestor_actors.core.changes.verdict import Canary, Change, Verdict
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.operator.change import Canary, Change, Verdict
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, RecyclingSpec
 
 SETTLE_S = 2.0

@@ -13,7 +13,7 @@ from thespian.actors import Actor, ActorSystemConventionUpdate
 from thespian.system.simpleSystemBase import PendingSend
 from thespian.system.transport.TCPTransport import TCPTransport
 
-from quaestor_actors.actors.hosts import PATIENCE_S, HostsActor
+from quaestor_actors.actors.hosts.hosts_actor import PATIENCE_S, HostsActor
 from quaestor_actors.actors.messages.hosts import PassedOn, StartHosts
 from quaestor_actors.actors.messages.supervision import Identity
 from quaestor_actors.actors.messages.user_actor import FindElsewhere, FindHere, Located

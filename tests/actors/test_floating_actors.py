@@ -9,12 +9,12 @@ import pytest
 from support.event_rings import events_in
 from support.simple_tree import SimpleTree, agent
 
-from quaestor_actors.actors.root.events import RING_NAME
 from quaestor_actors.core.event import EventKind
 from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.hosts.grants import Grant, RunningChanged
 from quaestor_actors.core.spec import AgentSpec, Floating, HostSpec, Slot, StoreSpec
 from quaestor_actors.core.store import KeyValue, Put, StoreUnavailableError
+from quaestor_actors.daemon.root.events import RING_NAME
 
 Start = Callable[..., SimpleTree]
 

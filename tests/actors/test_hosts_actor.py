@@ -13,7 +13,7 @@ from thespian.actors import Actor, ActorSystemConventionUpdate
 from thespian.system.simpleSystemBase import PendingSend
 from thespian.system.transport.TCPTransport import TCPTransport
 
-from quaestor_actors.actors.hosts import GREETING_S, LOADS_S, HostsActor
+from quaestor_actors.actors.hosts.hosts_actor import GREETING_S, LOADS_S, HostsActor
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.actors.messages.hosts import (

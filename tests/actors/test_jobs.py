@@ -13,8 +13,8 @@ from support.event_rings import events_in
 from support.simple_tree import agent, cluster, simple_tree
 
 from quaestor_actors.actors.agent.job_runs import JobRuns
+from quaestor_actors.actors.alerts.alert_conditions import LastViews, of_tree
 from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.actors.present_troubles import LastViews, of_tree
 from quaestor_actors.adapters.records import job_file
 from quaestor_actors.core.hosts import cluster_keys
 from quaestor_actors.core.job.record import Record, Run, record_in, text_of
@@ -33,7 +33,7 @@ from quaestor_actors.core.spec import (
     StoreSpec,
 )
 from quaestor_actors.core.store import Put
-from quaestor_actors.files import bounded
+from quaestor_actors.util import bounded
 
 JOB = "Backup/1"
 DAY_S = 86400

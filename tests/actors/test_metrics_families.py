@@ -9,7 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.listings import TROUBLED, actor
 
 from quaestor_actors.actors.messages.view import ConfigurationView, HostView, LoadView, TreeView
-from quaestor_actors.actors.metrics_families import Build, Findings, families_of
+from quaestor_actors.actors.metrics.families import Build, Findings, families_of
 from quaestor_actors.adapters.machine.host_usage import HostUsage
 from quaestor_actors.adapters.members.session_usage import Total
 from quaestor_actors.core.agent.restart_kind import KINDS, RestartKind

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from quaestor_actors.actors.messages.observer import Measurement, ObservationReply, ObservationRequest, Surroundings
 from quaestor_actors.actors.messages.view import ActorView, MemberView, TreeView
-from quaestor_actors.actors.observed_host import ObservedHost, tree_after
+from quaestor_actors.web.observed_host import ObservedHost, tree_after
 
 FIRST = ObservationRequest(request_id="")
 

@@ -18,9 +18,9 @@ from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.launcher import ChangeJudged, Reload
 from quaestor_actors.core.agent.offers import LEAST_LIMIT_S
 from quaestor_actors.core.agent.rules import registrations_of
-from quaestor_actors.core.change.planning import RunningMember, plan_change
+from quaestor_actors.core.changes.planning import RunningMember, plan_change
+from quaestor_actors.core.changes.verdict import Change
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.operator.change import Change
 from quaestor_actors.core.registry.store_followers import FOLLOW_S
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, RecyclingSpec, StoreSpec
 

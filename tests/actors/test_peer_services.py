@@ -15,9 +15,9 @@ from quaestor_actors.actors.base import TreeActor
 from quaestor_actors.actors.messages.operator import RegistryReply
 from quaestor_actors.actors.messages.registry import Announce, ListRegistrations, StartRegistry
 from quaestor_actors.actors.messages.supervision import Identity
-from quaestor_actors.actors.peer_services import HOLD_S, LOOK_S
-from quaestor_actors.actors.registry import RegistryActor
-from quaestor_actors.adapters.joined_services import JoinedService, JoinedServices
+from quaestor_actors.actors.registry.peer_services import HOLD_S, LOOK_S
+from quaestor_actors.actors.registry.registry_actor import RegistryActor
+from quaestor_actors.adapters.peers.joined_services import JoinedService, JoinedServices
 from quaestor_actors.core.location import Location, Registration
 
 

@@ -8,9 +8,9 @@ from pathlib import Path
 from support.simple_system import SimpleSystem
 from support.simple_tree import FIRST_PORT
 
+from quaestor_actors.actors.agent.prober import ProberActor
 from quaestor_actors.actors.messages.prober import HealthNews, ProbePlan, StartProber, WatchAgent, WatchMember
 from quaestor_actors.actors.messages.supervision import Identity, ToCarried
-from quaestor_actors.actors.prober import ProberActor
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.core.probe import ProbeSpec
 

@@ -24,8 +24,8 @@ from quaestor_actors.core.agent.launch import launch_spec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.errors import SpawnError
-from quaestor_actors.serving import ports
 from quaestor_actors.testing.processes import FakeProcess, FakeProcesses
+from quaestor_actors.util import ports
 
 TAG = "contract-of-processes Worker/1 3 5161"
 FOREVER = "while :; do sleep 1000 & wait; done"

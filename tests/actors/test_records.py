@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from quaestor_actors.actors.hosts.record_replies import PAGE_BYTES, answer
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, MemberOutput, OutputReply, OutputRequest
-from quaestor_actors.actors.records import PAGE_BYTES, answer
 from quaestor_actors.adapters.records.event_log import EventLog
 from quaestor_actors.core.event import Event, EventKind
 

@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 from support.appending_process import AppendingProcess
 
+from quaestor_actors.actors.hosts.record_replies import answer
 from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, MemberOutput, OutputReply, OutputRequest
-from quaestor_actors.actors.records import answer
 from quaestor_actors.adapters.output.member_output import OutputPosition
 from quaestor_actors.adapters.output.output_file import OutputFile
 from quaestor_actors.adapters.records.event_log import EventLog
-from quaestor_actors.cli.asking.output_of_hosts import Lines, in_order, lines_of
-from quaestor_actors.cli.options import ALWAYS, Period
 from quaestor_actors.core.event import Event, EventKind
+from quaestor_actors.operations.periods import ALWAYS, Period
+from quaestor_actors.operations.queries.output_of_hosts import Lines, in_order, lines_of
 
 AHEAD_S = 3600.0
 

@@ -11,7 +11,7 @@ from support.simple_system import SimpleSystem
 
 from quaestor_actors.actors.messages.registry import Announce, RegistryReported, StartRegistry
 from quaestor_actors.actors.messages.supervision import Identity
-from quaestor_actors.actors.registry import RegistryActor
+from quaestor_actors.actors.registry.registry_actor import RegistryActor
 from quaestor_actors.adapters.records.lease_file import LeaseFile
 from quaestor_actors.core.location import Location, Registration
 from quaestor_actors.core.spec import StoreSpec

@@ -14,16 +14,16 @@ from quaestor_actors.actors.messages.agent import ConfigureAgent
 from quaestor_actors.actors.messages.launcher import Changed
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import HostView
-from quaestor_actors.actors.metrics_families import Build, Findings, families_of
-from quaestor_actors.cli.drawing.overview import SeenHost, host_part, overview_of
-from quaestor_actors.cli.drawing.status import ClusterStatus, cluster_document, status_listing
-from quaestor_actors.cli.findings import clusters
-from quaestor_actors.cli.goals import waiting
-from quaestor_actors.cli.goals.goals import WantedState
+from quaestor_actors.actors.metrics.families import Build, Findings, families_of
+from quaestor_actors.cli.doctor import clusters
 from quaestor_actors.core.metrics.exposition import exposition
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.tree import silence
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
+from quaestor_actors.operations.views.status import ClusterStatus, cluster_document, status_listing
+from quaestor_actors.operations.waiting import waiting
+from quaestor_actors.operations.waiting.goals import WantedState
+from quaestor_actors.web.overview import SeenHost, host_part, overview_of
 
 OTHER = agent("Other", count=1, first_port=6001)
 REASON = "its supervisor does not answer; was serving"

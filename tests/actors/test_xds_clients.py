@@ -8,7 +8,7 @@ import pytest
 from support.simple_tree import SimpleTree, agent
 from support.xds_clients import BAD_POLICY, client
 
-from quaestor_actors.actors import xds_clients
+from quaestor_actors.actors.balancer import xds_clients
 from quaestor_actors.actors.messages.operator import XdsClientsReply, XdsClientsRequest
 from quaestor_actors.adapters.records.event_log import ClusterEvents
 from quaestor_actors.core.event import Event

@@ -38,19 +38,19 @@ from quaestor_actors.adapters.records import alert_file, runtime_directory
 from quaestor_actors.adapters.records.event_log import ClusterEvents
 from quaestor_actors.adapters.records.history import History
 from quaestor_actors.adapters.records.job_file import JobFile
-from quaestor_actors.cli.asking import disks
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.core.agent.launch import launch_spec
+from quaestor_actors.core.changes.history import Result
+from quaestor_actors.core.changes.plan import lacks_nothing_new
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.operator.history import Result
-from quaestor_actors.core.operator.plan import lacks_nothing_new
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.errors import ConfigError, SpawnError
-from quaestor_actors.files import bounded
-from quaestor_actors.files.bounded import UnresponsiveError
-from quaestor_actors.files.secret_file import UNCHECKED, load_secret
+from quaestor_actors.operations.queries import disks
+from quaestor_actors.util import bounded
+from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.secret_file import UNCHECKED, load_secret
 
 
 @pytest.fixture(autouse=True)

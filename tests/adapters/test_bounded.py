@@ -10,8 +10,8 @@ import time
 import pytest
 from support.waiting import wait_until
 
-from quaestor_actors.files import bounded
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.util import bounded
+from quaestor_actors.util.bounded import UnresponsiveError
 
 
 @pytest.fixture(autouse=True)

@@ -15,7 +15,7 @@ from support.waiting import wait_until
 
 from quaestor_actors.adapters.etcd.program import choose_etcd, inspect_data
 from quaestor_actors.core.etcd.choice import NoEtcdError
-from quaestor_actors.files.etcd_program import version_of
+from quaestor_actors.util.etcd_program import version_of
 
 
 def install_all(directory: Path, versions: str) -> str:

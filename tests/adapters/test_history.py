@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.adapters.records.history import KEPT, History
+from quaestor_actors.core.changes.history import Entry, Result
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator.history import Entry, Result
 
 FILE = "/srv/shop/quaestor.cluster.config.yml"
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.joined_services import JoinedServices
-from quaestor_actors.adapters.shown_groups import ShownGroups
+from quaestor_actors.adapters.peers.group_metrics import ShownGroups
+from quaestor_actors.adapters.peers.joined_services import JoinedServices
 from quaestor_actors.core.location import ClientTls, Location
 
 GREETER = {

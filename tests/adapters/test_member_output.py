@@ -17,8 +17,8 @@ from quaestor_actors.adapters.output.member_output import (
     log_paths,
 )
 from quaestor_actors.adapters.output.rotation import rotate
-from quaestor_actors.cli.drawing.text import shown_in_terminal
-from quaestor_actors.core.operator.masking import Masker
+from quaestor_actors.core.secrets.masking import Masker
+from quaestor_actors.operations.views.text import shown_in_terminal
 
 
 @pytest.fixture

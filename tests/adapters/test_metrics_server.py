@@ -11,9 +11,14 @@ import pytest
 from support.ports import free_port
 from support.waiting import wait_until
 
-from quaestor_actors.adapters import metrics_server
+from quaestor_actors.adapters.connections import metrics_server
 from quaestor_actors.adapters.connections.event_loop import LoopThread
-from quaestor_actors.adapters.metrics_server import CONNECTIONS, LONGEST_REQUEST, MetricsServer, start_server
+from quaestor_actors.adapters.connections.metrics_server import (
+    CONNECTIONS,
+    LONGEST_REQUEST,
+    MetricsServer,
+    start_server,
+)
 from quaestor_actors.errors import ConflictError, OperationError
 
 TIMEOUT_S = 20.0

@@ -11,7 +11,7 @@ from support import hung_mounts
 PROGRAM = """
 import sys
 from pathlib import Path
-from quaestor_actors.files import mounts
+from quaestor_actors.util import mounts
 for path in sys.stdin:
     print(mounts.is_remote(Path(path.strip())), mounts.is_on_root_disk(path.strip()), flush=True)
 """

@@ -16,8 +16,8 @@ import pytest
 
 from quaestor_actors.adapters.output.member_output import OutputFollower, last_lines
 from quaestor_actors.adapters.records.event_log import ClusterEvents
-from quaestor_actors.cli.asking import records
 from quaestor_actors.errors import OperationError
+from quaestor_actors.operations.queries import records
 
 NOBODY = 65534
 

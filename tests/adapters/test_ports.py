@@ -8,7 +8,7 @@ import socket
 import pytest
 from support.ports import free_port
 
-from quaestor_actors.serving import ports
+from quaestor_actors.util import ports
 
 NOBODY = 65534
 

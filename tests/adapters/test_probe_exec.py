@@ -14,7 +14,7 @@ from support.waiting import wait_until
 
 from quaestor_actors.adapters.health.plain_probes import OUTPUT_BYTES, PlainTarget
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.operator.masking import without_values
+from quaestor_actors.core.secrets.masking import without_values
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.adapters.ranking_plugin import load_ranking, ranking_of
+from quaestor_actors.adapters.balancing.ranking_plugin import load_ranking, ranking_of
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.ranking import Candidate, LeastLoaded, Original, Ranking
 from quaestor_actors.core.location import Location

@@ -14,10 +14,10 @@ from quaestor_actors.adapters.machine.file_watch import signature_of
 from quaestor_actors.adapters.records.cookie_file import read_cookie
 from quaestor_actors.core.store import StoreDeniedError
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files import secret_file
-from quaestor_actors.files.certificate_times import validity_of
-from quaestor_actors.files.secret_file import IrregularFileError, RefusedFileError, read_secret_file
-from quaestor_actors.system.network.cookie import load_or_create_cookie
+from quaestor_actors.transport.cookie import load_or_create_cookie
+from quaestor_actors.util import secret_file
+from quaestor_actors.util.certificate_times import validity_of
+from quaestor_actors.util.secret_file import IrregularFileError, RefusedFileError, read_secret_file
 
 KINDS = ("PRIVATE", "COOKIE", "REPLACED", "ENV_FILE", "PASSWORD", "PASSWORD_IN_USE", "PRIVATE_KEY")
 OTHER = 54321

@@ -17,10 +17,9 @@ import pytest
 from support.command_line import quaestor
 from support.waiting import wait_until
 
-from quaestor_actors.adapters import warden
 from quaestor_actors.adapters.machine import proc_stat
 from quaestor_actors.adapters.machine.boot_clock import boot_id
-from quaestor_actors.adapters.members import processes
+from quaestor_actors.adapters.members import fencing_watchdog, processes
 from quaestor_actors.adapters.members.floating_processes import FloatingProcesses
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.state_file import StateFile
@@ -120,8 +119,8 @@ def test__member__is_not_adopted_or_killed(tmp_path: Path, stored: tuple[Process
 
 
 def test__warden__another_one_starts(tmp_path: Path, stored: tuple[ProcessId, str]) -> None:
-    (tmp_path / warden.LOCK_NAME).write_text(f"{stored[0].pid} {stored[0].start_ticks}\n")
-    started = warden.start(tmp_path)
+    (tmp_path / fencing_watchdog.LOCK_NAME).write_text(f"{stored[0].pid} {stored[0].start_ticks}\n")
+    started = fencing_watchdog.start(tmp_path)
     assert started.process.pid != stored[0].pid
     processes.kill(started)
     assert processes.wait(started, timeout_s=30)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors import system_calls
+from quaestor_actors.util import system_calls
 
 
 @pytest.fixture(autouse=True, params=["as built", "built against old headers"])

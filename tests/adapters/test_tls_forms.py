@@ -18,7 +18,7 @@ from support.pem_forms import FORMS
 
 from quaestor_actors.adapters.connections.tls import channel_credentials, client_context, server_certificate
 from quaestor_actors.core.spec import BalancerSpec
-from quaestor_actors.files.pem import PemFault, UnusablePemError, authorities_of, identity_of
+from quaestor_actors.util.pem import PemFault, UnusablePemError, authorities_of, identity_of
 
 DEADLINE_S = 10.0
 

@@ -12,10 +12,9 @@ from types import MappingProxyType
 import pytest
 from support.waiting import wait_until
 
-from quaestor_actors.adapters import warden
 from quaestor_actors.adapters.machine.boot_clock import boot_clock
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
-from quaestor_actors.adapters.members import processes
+from quaestor_actors.adapters.members import fencing_watchdog, processes
 from quaestor_actors.adapters.members.floating_processes import FloatingProcesses
 from quaestor_actors.adapters.members.marks import MEMBER_VARIABLE
 from quaestor_actors.adapters.members.processes import WatchedProcess
@@ -70,7 +69,7 @@ class Place:
         TermFile(self.directory).save(RememberedTerm(term=term, margin_s=0.5, agents=frozenset(agents)))
 
     def start_warden(self) -> WatchedProcess:
-        started = warden.start(self.directory)
+        started = fencing_watchdog.start(self.directory)
         self.wardens.append(started)
         return started
 
@@ -139,7 +138,7 @@ def test__removed_term_file__its_last_term_still_counts(place: Place) -> None:
     place.remember("Cron", ends_in_s=3.0)
     ends_at = boot_clock() + 2.5
     place.start_warden()
-    wait_until(lambda: warden._running_warden(place.directory), WAIT_S, "it to be at work")
+    wait_until(lambda: fencing_watchdog._running_warden(place.directory), WAIT_S, "it to be at work")
     TermFile(place.directory).remove()
     assert copy.wait(WAIT_S) == -9
     assert boot_clock() >= ends_at - 0.1
@@ -164,7 +163,7 @@ def test__renewed_term__lets_members_run_on(place: Place) -> None:
 def test__warden__is_the_only_one_and_ends_when_nothing_floats(place: Place) -> None:
     place.remember("Cron", ends_in_s=3.0)
     first = place.start_warden()
-    wait_until(lambda: warden._running_warden(place.directory), WAIT_S, "it to be at work")
+    wait_until(lambda: fencing_watchdog._running_warden(place.directory), WAIT_S, "it to be at work")
     assert place.start_warden().process == first.process
     place.remember(ends_in_s=600.0)
     assert processes.wait(first, timeout_s=WAIT_S)
@@ -176,6 +175,6 @@ def test__warden__is_the_only_one_and_ends_when_nothing_floats(place: Place) -> 
 def test__warden_that_finds_another_running_warden__ends(place: Place) -> None:
     place.remember("Cron", ends_in_s=600.0)
     place.start_warden()
-    wait_until(lambda: warden._running_warden(place.directory), WAIT_S, "it to be at work")
-    (place.directory / warden.LOCK_NAME).write_text("")
+    wait_until(lambda: fencing_watchdog._running_warden(place.directory), WAIT_S, "it to be at work")
+    (place.directory / fencing_watchdog.LOCK_NAME).write_text("")
     assert processes.wait(place.start_warden(), timeout_s=WAIT_S)

@@ -6,8 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from quaestor_actors.actors.messages.view import HostView, RegistryView, TreeView
-from quaestor_actors.actors.present_troubles import (
+from quaestor_actors.actors.alerts.alert_conditions import (
     STEADY_S,
     TOGETHER_S,
     LastViews,
@@ -16,6 +15,7 @@ from quaestor_actors.actors.present_troubles import (
     of_hosts,
     without_repeated,
 )
+from quaestor_actors.actors.messages.view import HostView, RegistryView, TreeView
 from quaestor_actors.core.alerts.incidents import Trouble
 from quaestor_actors.core.hosts.membership import LEFT
 

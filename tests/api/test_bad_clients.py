@@ -11,7 +11,7 @@ from support.api_cluster import ApiClient
 from support.cluster import Cluster
 from support.waiting import wait_until
 
-from quaestor_actors.cli.api.server import MOST_CLIENTS
+from quaestor_actors.web.api.server import MOST_CLIENTS
 
 
 def connect(api: ApiClient) -> socket.socket:

@@ -11,10 +11,10 @@ import pytest
 
 from quaestor_actors.actors.messages.api import StartApi
 from quaestor_actors.actors.messages.supervision import Identity
-from quaestor_actors.cli.api import reading
-from quaestor_actors.cli.api.app import application
-from quaestor_actors.core.operator.api_access import Permission, token_of
+from quaestor_actors.core.access.api_access import Permission, token_of
 from quaestor_actors.core.spec import ApiSpec
+from quaestor_actors.web.api import reading
+from quaestor_actors.web.api.app import application
 
 
 def test__fault_in_an_operation__is_answered_and_goes_on_to_the_log(monkeypatch: pytest.MonkeyPatch) -> None:

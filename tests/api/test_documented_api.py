@@ -11,7 +11,7 @@ import subprocess
 import pytest
 from support.cluster import QUAESTOR, ROOT, Cluster
 
-from quaestor_actors.cli.api.app import OPERATIONS
+from quaestor_actors.web.api.app import OPERATIONS
 
 PAGE = (ROOT / "docs" / "api.md").read_text(encoding="utf-8")
 COMMANDS = re.findall(r"```sh\n(.+?)```", PAGE, re.DOTALL)

@@ -17,7 +17,7 @@ from support.certificates import Authority
 from support.cluster import Cluster
 from support.waiting import wait_until
 
-from quaestor_actors.cli.api.guards import LARGEST_BODY
+from quaestor_actors.web.api.guards import LARGEST_BODY
 
 TIMEOUT_S = 30.0
 TOKEN = TOKENS["deploy-bot"].split()[1]

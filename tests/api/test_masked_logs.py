@@ -16,7 +16,7 @@ from support.event_stream import EventStream
 from support.host_cluster import make_hosts, start_hosts
 from support.ports import free_port
 
-from quaestor_actors.cli.api.streams import LONGEST_LINE
+from quaestor_actors.web.api.streams import LONGEST_LINE
 
 FIRST, SECOND = "correct/horse-battery", "purple-monkey-dishwasher"
 AGENTS = """

@@ -11,7 +11,7 @@ from support.api_cluster import ApiClient
 from support.described_api import DESCRIBED, OPERATIONS, check_described
 from support.openapi_document import text
 
-from quaestor_actors.cli.api.openapi import DOCUMENT
+from quaestor_actors.web.api.openapi import DOCUMENT
 
 VALUES: dict[str, dict[str, Any]] = {
     "/v1/drain": {"select": "Sleeper/1"},

@@ -17,10 +17,10 @@ from jsonschema import validate
 from support.api_cluster import Answer, ApiClient, running_api
 from support.cluster import ROOT, Cluster
 
-from quaestor_actors.cli.api import operating
-from quaestor_actors.cli.goals.goals import GoalProgress
-from quaestor_actors.cli.goals.outcome import Change, Outcome
 from quaestor_actors.errors import NotRunningError
+from quaestor_actors.operations.waiting.goals import GoalProgress
+from quaestor_actors.operations.waiting.outcome import Change, Outcome
+from quaestor_actors.web.api import operating
 
 SCHEMA = json.loads((ROOT / "docs/schemas/change.json").read_text())
 

@@ -22,7 +22,7 @@ from support.shop import running_shop, service
 from support.waiting import wait_until
 
 from quaestor_actors.cli.commands.api import page_link
-from quaestor_actors.files.running_code import DIRECTORY
+from quaestor_actors.util.running_code import DIRECTORY
 
 SCHEMA = json.loads((ROOT / "docs" / "schemas" / "overview.json").read_text())
 
@@ -41,7 +41,7 @@ def test__page__needs_no_token_and_may_load_only_from_its_server(api: ApiClient)
     assert "frame-ancestors 'none'" in page.headers["Content-Security-Policy"]
     assert without_token(api, "/", If_None_Match=page.headers["ETag"]).status == 304
     for path in re.findall(r'(?:src|href)="([^"]+)"', page.document.decode()):
-        assert without_token(api, f"/{path}").document == (Path(DIRECTORY, "cli", "page").parent / path).read_bytes()
+        assert without_token(api, f"/{path}").document == (Path(DIRECTORY, "web", "page").parent / path).read_bytes()
     assert without_token(api, "/page/../api/app.py").status == 404
     assert without_token(api, "/v1/overview").status == 401
 

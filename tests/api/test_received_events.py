@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from quaestor_actors.cli.api.received_events import ReceivedEvents, received_events
-from quaestor_actors.cli.drawing.events import HostEvent
 from quaestor_actors.core.event import Event, EventKind
+from quaestor_actors.operations.views.events import HostEvent
+from quaestor_actors.web.api.received_events import ReceivedEvents, received_events
 
 EVENT = Event(at=100.25, kind=EventKind.MEMBER, subject="W/1", before=None, after="starting", reason="cluster start")
 

@@ -22,7 +22,7 @@ from support.host_cluster import make_hosts
 from support.ports import free_port
 from support.waiting import wait_until
 
-from quaestor_actors.core.operator.limited_answers import HIDDEN
+from quaestor_actors.core.access.limited_answers import HIDDEN
 
 OWN = "sleeper Waiter Squatted Absent"
 """The agents of the token. The first is in another case, and the last is not configured."""

@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.cli.api.documents import shared
-from quaestor_actors.cli.api.operations import Asked
-from quaestor_actors.cli.remarks import remark
-from quaestor_actors.core.operator.api_access import Permission, token_of
+from quaestor_actors.core.access.api_access import Permission, token_of
 from quaestor_actors.errors import ConflictError
+from quaestor_actors.operations.remarks import remark
+from quaestor_actors.web.api.documents import shared
+from quaestor_actors.web.api.operations import Asked
 
 
 async def _nobody_leaves() -> bool:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import subprocess
 import sys
 
-PROGRAM = "import sys, quaestor_actors.system.guardian.guardian, quaestor_actors.actors.root.root; print(*sys.modules)"
+PROGRAM = "import sys, quaestor_actors.daemon.launcher.loop, quaestor_actors.daemon.root.root; print(*sys.modules)"
 
 
 def test__launcher_and_root__load_no_server() -> None:
     loaded = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=True).stdout.split()
-    assert "quaestor_actors.actors.root.child_plans" in loaded
-    servers = {"starlette", "uvicorn", "anyio", "h11", "quaestor_actors.actors.api", "quaestor_actors.cli.api"}
+    assert "quaestor_actors.daemon.root.child_plans" in loaded
+    servers = {"starlette", "uvicorn", "anyio", "h11", "quaestor_actors.web.api_actor", "quaestor_actors.web.api"}
     assert servers & set(loaded) == set()

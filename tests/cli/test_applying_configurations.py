@@ -16,8 +16,8 @@ from support.commanded_tree import CommandedTree, commanded_tree
 
 from quaestor_actors.actors.messages.agent import Command
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest, ScaleRequest
-from quaestor_actors.cli.asking.configuration import read_cluster
-from quaestor_actors.core.operator.history import SAVED
+from quaestor_actors.core.changes.history import SAVED
+from quaestor_actors.operations.queries.configuration import read_cluster
 
 CONFIGURATION = """
 clusterConfig:

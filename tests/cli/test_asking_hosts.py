@@ -15,7 +15,9 @@ from support.simple_tree import agent
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.cli.asking.hosts import (
+from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.errors import NotRunningError
+from quaestor_actors.operations.queries.hosts import (
     ANSWER_TIMEOUT_S,
     THIS_HOST,
     ask_hosts,
@@ -24,8 +26,6 @@ from quaestor_actors.cli.asking.hosts import (
     hosts_of,
     running_cluster,
 )
-from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.errors import NotRunningError
 
 ANSWERED_BY_VERSION_1 = {"CommandRequest", "LoadsRequest", "ScaleRequest", "StatusRequest"}
 """The requests that the root of version 0.1.0 answers on one machine; a `HostsRequest` gets an empty answer."""
@@ -84,6 +84,6 @@ def test__cluster_that_ends_meanwhile__is_not_waited_for_until_the_time_is_over(
 def test__logs_and_events__load_neither_the_actor_system_nor_messages() -> None:
     program = "import sys, quaestor_actors.cli.commands.events, quaestor_actors.cli.commands.logs; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
-    assert "quaestor_actors.cli.asking.records" in loaded
-    assert "quaestor_actors.system.network.actor_system" not in loaded
+    assert "quaestor_actors.operations.queries.records" in loaded
+    assert "quaestor_actors.transport.actor_system" not in loaded
     assert [name for name in loaded if name.startswith("quaestor_actors.actors")] == []

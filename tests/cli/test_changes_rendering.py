@@ -8,12 +8,12 @@ import pytest
 from support.listings import NOW, SHOWN, member
 
 from quaestor_actors.actors.messages.view import AgentView, ConfigurationView, HostView, LoadView, MemberView, TreeView
-from quaestor_actors.cli.drawing.canary import Side, side_documents, side_lines, sides
-from quaestor_actors.cli.drawing.changes import change_lines
-from quaestor_actors.cli.drawing.explain import Explained, explain_listing
-from quaestor_actors.cli.drawing.listing import Form, rendered
-from quaestor_actors.cli.drawing.status import ClusterStatus, status_listing
 from quaestor_actors.core.event import Event, EventKind
+from quaestor_actors.operations.views.canary import Side, side_documents, side_lines, sides
+from quaestor_actors.operations.views.changes import change_lines
+from quaestor_actors.operations.views.explain import Explained, explain_listing
+from quaestor_actors.operations.views.listing import Form, rendered
+from quaestor_actors.operations.views.status import ClusterStatus, status_listing
 
 GOOD = ConfigurationView(number=3, result="good", reason="", at=NOW - 70, by="ann", how="apply", former=2)
 TRIAL = replace(GOOD, result="on_trial")

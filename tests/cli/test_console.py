@@ -14,9 +14,9 @@ import pytest
 from quaestor_actors.actors.messages.launcher import Changed
 from quaestor_actors.actors.messages.view import ActorView, AgentView, LocationView, MemberView, RegistryView
 from quaestor_actors.cli.launcher import Narrator
-from quaestor_actors.core.operator.plan import Action, Plan
+from quaestor_actors.core.changes.plan import Action, Plan
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
-from quaestor_actors.system.guardian.console import LogFormat, News, console_of
+from quaestor_actors.daemon.launcher.console import LogFormat, News, console_of
 
 SPEC = ClusterSpec(name="demo", agents=(AgentSpec(agent_type="Worker", executable="/bin/worker"),))
 MEMBER = MemberView(
@@ -146,7 +146,7 @@ def test__closed_stream__is_ignored(log_format: LogFormat) -> None:
 def test__logs_warnings_and_uncaught_exceptions__are_json_too() -> None:
     program = (
         "import logging, sys, warnings\n"
-        "from quaestor_actors.system.guardian.console import take_over_stderr\n"
+        "from quaestor_actors.daemon.launcher.console import take_over_stderr\n"
         "take_over_stderr(sys.stderr)\n"
         "logging.getLogger('x').warning('told %s', 1)\n"
         "warnings.warn('old')\n"
@@ -171,8 +171,8 @@ def test__logs_warnings_and_uncaught_exceptions__are_json_too() -> None:
 
 CRASHING_READER = """
 import os, signal, sys
-from quaestor_actors.cli.asking.configuration import Reader
-from quaestor_actors.system.guardian.console import take_over_stderr
+from quaestor_actors.operations.queries.configuration import Reader
+from quaestor_actors.daemon.launcher.console import take_over_stderr
 
 def read(_directory):
     {crash}

@@ -12,9 +12,9 @@ from support.cluster import ROOT
 from support.listings import NOW, ON_HOSTS, SHOWN, host
 
 from quaestor_actors.actors.messages.view import CoordinationView, HostView, PlaceView, RegistryView
-from quaestor_actors.cli.drawing.hosts import hosts_listing
-from quaestor_actors.cli.drawing.listing import Form, rendered
-from quaestor_actors.cli.drawing.status import ClusterStatus, coordinator_of, status_listing
+from quaestor_actors.operations.views.hosts import hosts_listing
+from quaestor_actors.operations.views.listing import Form, rendered
+from quaestor_actors.operations.views.status import ClusterStatus, coordinator_of, status_listing
 
 VIEW = CoordinationView(
     host="a1",

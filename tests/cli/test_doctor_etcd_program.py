@@ -11,9 +11,9 @@ from support.etcd import run_etcd
 from support.etcd_programs import install
 
 from quaestor_actors.adapters.etcd.program import choose_etcd
-from quaestor_actors.cli.findings.etcd_program import check_etcd_programs
+from quaestor_actors.cli.doctor.etcd_program import check_etcd_programs
 from quaestor_actors.config import load_cluster
-from quaestor_actors.core.operator.diagnosis import Finding
+from quaestor_actors.core.diagnosis.problems import Finding
 from quaestor_actors.peers.linked_hosts import locate_files
 
 

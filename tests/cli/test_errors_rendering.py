@@ -12,12 +12,12 @@ import pytest
 from support.listings import EXPLAINED, MEASURED, NOW, ON_HOSTS, SERVICE, TROUBLED, load_view, member
 
 from quaestor_actors.actors.messages.view import LoadView, add_errors, describe_error_rate
-from quaestor_actors.cli.drawing.explain import explain_listing
-from quaestor_actors.cli.drawing.explain_service import service_listing
-from quaestor_actors.cli.drawing.listing import Form, ShownList, document_of, rendered
-from quaestor_actors.cli.drawing.status import ClusterStatus, status_listing, troubles, with_loads
-from quaestor_actors.cli.drawing.top import top_listing
 from quaestor_actors.core.balancing.ejection import Calls, Ejection
+from quaestor_actors.operations.views.explain import explain_listing
+from quaestor_actors.operations.views.explain_service import service_listing
+from quaestor_actors.operations.views.listing import Form, ShownList, document_of, rendered
+from quaestor_actors.operations.views.status import ClusterStatus, status_listing, troubles, with_loads
+from quaestor_actors.operations.views.top import top_listing
 
 SCHEMAS = Path(__file__).parents[2] / "docs" / "schemas"
 REASON = Ejection(since=0, own=Calls(10, 9), siblings=Calls(40, 0)).reason

@@ -11,8 +11,8 @@ from support.cluster import ROOT, Cluster, make_cluster
 from support.command_line import quaestor
 from support.grpc_servers import NOT_SERVING, TinyServer, load_response, reserved_port
 
-from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.verbs import COMMANDS
+from quaestor_actors.operations.exit_codes import ExitCode
 
 PAGE = (ROOT / "docs" / "cli.md").read_text(encoding="utf-8")
 

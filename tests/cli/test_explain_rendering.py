@@ -14,9 +14,9 @@ from support.cluster import ROOT
 from support.golden import expect_golden
 from support.listings import EVENTS, EXPLAINED, NOW, ON_HOSTS, XDS_CLIENTS, member
 
-from quaestor_actors.cli.drawing.explain import Explained, explain_listing
-from quaestor_actors.cli.drawing.listing import Form, rendered
-from quaestor_actors.cli.drawing.next_step import what_next
+from quaestor_actors.operations.views.explain import Explained, explain_listing
+from quaestor_actors.operations.views.listing import Form, rendered
+from quaestor_actors.operations.views.next_step import what_next
 
 GOLDEN = Path(__file__).with_name("golden")
 AGENT = replace(EXPLAINED, member=None, output=(), output_path=None, events=tuple(reversed(EVENTS)))

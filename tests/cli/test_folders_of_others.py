@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from quaestor_actors.adapters.members import marks as member_marks  # noqa: F401 - another user may not be able to import it
-from quaestor_actors.cli.findings.clusters import of_clusters
+from quaestor_actors.cli.doctor.clusters import of_clusters
 from quaestor_actors.errors import QuaestorError
-from quaestor_actors.system.network.running_clusters import find_cluster
+from quaestor_actors.transport.running_clusters import find_cluster
 
 NOBODY = 65534
 

@@ -8,7 +8,9 @@ import pytest
 from support.listings import LIMITED, NOW, SHOWN, host, member
 
 from quaestor_actors.actors.messages.view import AgentView, HostView, MemberView, TreeView
-from quaestor_actors.cli.goals.goals import (
+from quaestor_actors.core.changes.plan import Action, Plan
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.operations.waiting.goals import (
     Goal,
     GoalProgress,
     GoalState,
@@ -21,8 +23,6 @@ from quaestor_actors.cli.goals.goals import (
     goals_of_plan,
     report,
 )
-from quaestor_actors.core.operator.plan import Action, Plan
-from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 
 AGENT = AgentView(agent="Worker", phase="running", reason="", waits_for=())
 REACHED, OPEN, FAILED = GoalProgress.REACHED, GoalProgress.OPEN, GoalProgress.FAILED

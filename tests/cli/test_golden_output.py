@@ -15,7 +15,7 @@ from support.history_listings import history_listings
 from support.listings import listings
 from support.peers_listings import peers_listings
 
-from quaestor_actors.cli.drawing.listing import Form, ShownList, rendered
+from quaestor_actors.operations.views.listing import Form, ShownList, rendered
 
 GOLDEN = Path(__file__).with_name("golden")
 SCHEMAS = ROOT / "docs" / "schemas"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import grpc
 import pytest
 
-from quaestor_actors.cli.asking.grpc_failure import failure
-from quaestor_actors.cli.server_options import Access
+from quaestor_actors.operations.queries.grpc_failure import failure
+from quaestor_actors.operations.queries.server_access import Access
 
 PLAIN = Access(timeout_s=5.0)
 TLS = Access(timeout_s=5.0, use_tls=True)

@@ -10,9 +10,9 @@ from support.command_line import Answer, quaestor
 from support.folders import point_at
 
 from quaestor_actors.adapters.records.history import NAME, History
-from quaestor_actors.cli.asking.configuration import read_cluster
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
-from quaestor_actors.core.operator.history import Result
+from quaestor_actors.core.changes.history import Result
+from quaestor_actors.operations.queries.configuration import read_cluster
 
 TEXT = "clusterConfig: {name: demo}\nagents: [{agentType: Worker, executablePath: /bin/sleep, processCount: %d}]\n"
 

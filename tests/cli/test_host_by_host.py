@@ -15,11 +15,12 @@ from support.listings import SHOWN, host, member
 
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest
 from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView
-from quaestor_actors.cli.acting import rounds
 from quaestor_actors.cli.commands import host_by_host
-from quaestor_actors.cli.goals import following
-from quaestor_actors.core.operator.plan import Action, Plan
+from quaestor_actors.cli.terminal import following
+from quaestor_actors.core.changes.plan import Action, Plan
 from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.operations.actions import rounds
+from quaestor_actors.operations.waiting import polling
 
 REPLACE = Plan(actions=(Action(subject="Worker/1", verb="replace", detail="its arguments"),), digest="new-1")
 VIEW = ConfigurationView(number=7, result="good", reason="", at=0.0, by="ann", how="apply", former=7)
@@ -79,7 +80,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> World:
     made = World()
     monkeypatch.setattr(rounds, "own_host", lambda _: "a2")
     monkeypatch.setattr(rounds, "ask_hosts", made.ask)
-    for module in (rounds, following):
+    for module in (rounds, polling):
         monkeypatch.setattr(module, "ask_status", made.status)
     monkeypatch.setattr(following, "running_cluster", Path)
     monkeypatch.setattr("sys.stdin", io.StringIO())

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.actors.messages.view import HostView, TreeView
-from quaestor_actors.cli.drawing.status import APPLY, difference_lines
+from quaestor_actors.operations.views.status import APPLY, difference_lines
 
 
 def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: str) -> HostView:

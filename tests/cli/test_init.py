@@ -15,10 +15,10 @@ from support.command_line import Answer, quaestor
 from support.profiles import examples
 
 from quaestor_actors.cli.commands.init import starter_of
-from quaestor_actors.cli.drawing.starter import starter_text
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.operations.views.starter import starter_text
 
 PROGRAMS = ("python", "python3", "pytho3", "node", "java", "uvicorn", "server", "redis-server")
 EXAMPLE = "quaestor init --service Greeter -- python server.py {Port}"

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.profiles import examples
 
-from quaestor_actors.cli.drawing.listing import (
+from quaestor_actors.operations.views.listing import (
     Colour,
     Column,
     Tier,
@@ -19,7 +19,7 @@ from quaestor_actors.cli.drawing.listing import (
     tsv_lines,
     wide_lines,
 )
-from quaestor_actors.cli.drawing.text import cut, printable, width_of
+from quaestor_actors.operations.views.text import cut, printable, width_of
 
 Row = tuple[str, str, str]
 

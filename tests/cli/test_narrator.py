@@ -13,7 +13,7 @@ from quaestor_actors.actors.messages.launcher import Changed
 from quaestor_actors.actors.messages.view import AgentView, MemberView, RegistryView
 from quaestor_actors.cli.launcher import Narrator
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.system.guardian.console import LinesForPeople
+from quaestor_actors.daemon.launcher.console import LinesForPeople
 
 FOLLOWING = RegistryView(
     store="etcd at 10.0.0.7:2379", state="following", since=0.0, reason="", locations=4, registered=2

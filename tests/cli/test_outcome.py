@@ -10,9 +10,9 @@ import pytest
 from support.listings import NOW, SHOWN, host, member
 
 from quaestor_actors.actors.messages.view import AgentView, ConfigurationView, HostView, JobView, MemberView
-from quaestor_actors.cli.goals.goals import Goal, GoalProgress, WantedState
-from quaestor_actors.cli.goals.outcome import Change, WantedConfiguration, outcome_of
-from quaestor_actors.core.operator.change import Canary
+from quaestor_actors.core.changes.verdict import Canary
+from quaestor_actors.operations.waiting.goals import Goal, GoalProgress, WantedState
+from quaestor_actors.operations.waiting.outcome import Change, WantedConfiguration, outcome_of
 
 REACHED, OPEN, FAILED = GoalProgress.REACHED, GoalProgress.OPEN, GoalProgress.FAILED
 AGENT = AgentView(agent="Worker", phase="running", reason="", waits_for=())

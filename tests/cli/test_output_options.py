@@ -6,9 +6,9 @@ import click
 import pytest
 from support.command_line import quaestor
 
-from quaestor_actors.cli.drawing.listing import Form
-from quaestor_actors.cli.drawing.output import FormType
+from quaestor_actors.cli.terminal.output_options import FormType
 from quaestor_actors.cli.verbs import quaestor as root
+from quaestor_actors.operations.views.listing import Form
 
 LISTS = ("status", "tree", "plan", "registry list", "discover", "health", "load")
 

@@ -11,8 +11,8 @@ from support.cluster import ROOT
 
 from quaestor_actors.actors.messages.observer import LeaderView, Measurement, Surroundings
 from quaestor_actors.actors.messages.view import AgentView, HostView, LoadView, MemberView, TreeView
-from quaestor_actors.cli.drawing.overview import SeenHost, difference, host_part, overview_of
-from quaestor_actors.core.operator.limited_answers import AnswerFilter
+from quaestor_actors.core.access.limited_answers import AnswerFilter
+from quaestor_actors.web.overview import SeenHost, difference, host_part, overview_of
 
 NOW = 1_800_000_000.0
 SCHEMA = json.loads((ROOT / "docs" / "schemas" / "overview.json").read_text())

@@ -8,10 +8,10 @@ import pytest
 from support.listings import NOW
 from support.peers_listings import TROUBLED, group, host, peer, shown, store
 
-from quaestor_actors.cli.drawing.peers import GroupView, group_lines, groups_of, peers_listing
-from quaestor_actors.cli.drawing.peers_etcd import store_lines, store_of, stores_of
-from quaestor_actors.cli.findings.peers import of_groups, of_machines, of_own_etcd, of_version
+from quaestor_actors.cli.doctor.peers import of_groups, of_machines, of_own_etcd, of_version
 from quaestor_actors.core.etcd.space import FULL_REFUSAL
+from quaestor_actors.operations.views.peers import GroupView, group_lines, groups_of, peers_listing
+from quaestor_actors.operations.views.peers_etcd import store_lines, store_of, stores_of
 
 
 def groups(*stores: dict[str, Any]) -> tuple[GroupView, ...]:

@@ -7,7 +7,8 @@ from datetime import UTC, datetime
 import click
 import pytest
 
-from quaestor_actors.cli.options import Period, When, moment_of, period_of
+from quaestor_actors.cli.options import When
+from quaestor_actors.operations.periods import Period, moment_of, period_of
 
 NOW = datetime(2026, 12, 22, 10, 30)  # noqa: DTZ001 - by the clock of the machine that runs the test
 
@@ -90,6 +91,6 @@ def test__period__of_times_of_day(since: str, until: str, meant: tuple[str, str]
     ],
 )
 def test__impossible_period__is_refused(since: str, until: str, message: str) -> None:
-    with pytest.raises(click.UsageError) as caught:
+    with pytest.raises(ValueError, match="--since") as caught:
         period_of(moment_of(since, NOW), moment_of(until, NOW), NOW.timestamp())
-    assert caught.value.message == message
+    assert str(caught.value) == message

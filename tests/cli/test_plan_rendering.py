@@ -7,9 +7,9 @@ from dataclasses import replace
 from support.listings import SHOWN, member
 
 from quaestor_actors.actors.messages.view import AgentView
-from quaestor_actors.cli.drawing.listing import Form, rendered
-from quaestor_actors.cli.drawing.plan import plan_listing, under_way
-from quaestor_actors.core.operator.plan import Action, Plan
+from quaestor_actors.core.changes.plan import Action, Plan
+from quaestor_actors.operations.views.listing import Form, rendered
+from quaestor_actors.operations.views.plan import plan_listing, under_way
 
 AGENT = AgentView(agent="Worker", phase="running", reason="", waits_for=(), to_replace=("Worker/1", "Worker/2"))
 MEMBERS = (

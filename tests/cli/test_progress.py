@@ -7,7 +7,7 @@ from io import StringIO
 
 import pytest
 
-from quaestor_actors.cli.drawing.progress import Progress
+from quaestor_actors.cli.terminal.progress_line import Progress
 
 
 def test__progress__off_a_terminal__prints_a_line_for_each_change() -> None:

@@ -8,8 +8,10 @@ from datetime import UTC, datetime
 import pytest
 
 from quaestor_actors.actors.messages.view import RegistrationView
-from quaestor_actors.cli.drawing.listing import Form, rendered
-from quaestor_actors.cli.drawing.registry import (
+from quaestor_actors.core.location import Location
+from quaestor_actors.core.registry.owner_record import Owner
+from quaestor_actors.operations.views.listing import Form, rendered
+from quaestor_actors.operations.views.registry import (
     ChangeKind,
     Contents,
     EntryChange,
@@ -23,9 +25,7 @@ from quaestor_actors.cli.drawing.registry import (
     of_view,
     strangers_text,
 )
-from quaestor_actors.cli.drawing.text import printable
-from quaestor_actors.core.location import Location
-from quaestor_actors.core.registry.owner_record import Owner
+from quaestor_actors.operations.views.text import printable
 
 
 def contents_text(contents: Contents) -> str:

@@ -8,8 +8,6 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from quaestor_actors.cli.asking.registry_watch import StoreWatch
-from quaestor_actors.cli.drawing.registry import EntryChange, location_text
 from quaestor_actors.core.store import (
     CompactedError,
     Deleted,
@@ -21,6 +19,8 @@ from quaestor_actors.core.store import (
     StoreUnavailableError,
     WatchBatch,
 )
+from quaestor_actors.operations.queries.registry_watch import StoreWatch
+from quaestor_actors.operations.views.registry import EntryChange, location_text
 
 Part = WatchBatch | StoreError
 

@@ -10,9 +10,9 @@ from support.command_line import quaestor
 from support.commanded_tree import CommandedTree, commanded_tree
 
 from quaestor_actors.adapters.records.history import NAME, History
-from quaestor_actors.cli.asking.configuration import read_cluster
 from quaestor_actors.config import CLUSTER_FILE
-from quaestor_actors.core.operator.history import Result
+from quaestor_actors.core.changes.history import Result
+from quaestor_actors.operations.queries.configuration import read_cluster
 
 TEXT = """
 clusterConfig: {name: demo}

@@ -10,10 +10,10 @@ import pytest
 from support.listings import NOW, SHOWN, TROUBLED
 
 from quaestor_actors.actors.messages.view import AgentView, RegistryView, TreeView
-from quaestor_actors.cli.drawing.listing import Form, rendered
-from quaestor_actors.cli.drawing.status import ClusterStatus, agent_lines, status_listing
-from quaestor_actors.cli.drawing.text import age
-from quaestor_actors.cli.drawing.tree import tree_listing
+from quaestor_actors.operations.views.listing import Form, rendered
+from quaestor_actors.operations.views.status import ClusterStatus, agent_lines, status_listing
+from quaestor_actors.operations.views.text import age
+from quaestor_actors.operations.views.tree import tree_listing
 
 
 def status_text(shown: ClusterStatus) -> str:

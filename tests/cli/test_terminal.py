@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from quaestor_actors.cli.drawing.terminal import Canvas, ColourChoice, screen_of
+from quaestor_actors.cli.terminal.screen import Canvas, ColourChoice, screen_of
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from threading import Event, get_ident
 import pytest
 from support.waiting import PATIENCE_S
 
-from quaestor_actors.cli.asking.background import Background
+from quaestor_actors.cli.terminal.background import Background
 from quaestor_actors.errors import NotRunningError
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 
 import pytest
 
-from quaestor_actors.cli.drawing.keyboard import keys_in
+from quaestor_actors.cli.terminal.keyboard import keys_in
 
 
 def nothing() -> str:

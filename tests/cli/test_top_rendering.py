@@ -8,10 +8,10 @@ import pytest
 from support.listings import LOADS, MEASURED, NOW, ON_HOSTS, TROUBLED, load_view, member
 
 from quaestor_actors.adapters.members.session_usage import Usage
-from quaestor_actors.cli.drawing.listing import Form, rendered
-from quaestor_actors.cli.drawing.status import ClusterStatus
-from quaestor_actors.cli.drawing.top import MachineLoad, Measured, SortBy, top_listing
 from quaestor_actors.core.member.state import MemberState
+from quaestor_actors.operations.views.listing import Form, rendered
+from quaestor_actors.operations.views.status import ClusterStatus
+from quaestor_actors.operations.views.top import MachineLoad, Measured, SortBy, top_listing
 
 MEGABYTE = 1 << 20
 

@@ -9,11 +9,7 @@ import pytest
 from support.listings import EXPLAINED, MEASURED, NOW, TROUBLED, member
 
 from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.cli.drawing.explain import explain_listing
-from quaestor_actors.cli.drawing.listing import Form, ShownList, rendered
-from quaestor_actors.cli.drawing.text import width_of
-from quaestor_actors.cli.drawing.top import SortBy, TopRow, top_listing
-from quaestor_actors.cli.drawing.top_screen import (
+from quaestor_actors.cli.terminal.top_screen import (
     Page,
     Seen,
     TopState,
@@ -26,7 +22,11 @@ from quaestor_actors.cli.drawing.top_screen import (
     text_page,
     text_rows,
 )
-from quaestor_actors.cli.drawing.wrapping import uncoloured, wrapped
+from quaestor_actors.operations.views.explain import explain_listing
+from quaestor_actors.operations.views.listing import Form, ShownList, rendered
+from quaestor_actors.operations.views.text import width_of
+from quaestor_actors.operations.views.top import SortBy, TopRow, top_listing
+from quaestor_actors.operations.views.wrapping import uncoloured, wrapped
 
 MEMBERS = Seen(members=("Worker/1", "Worker/2", "Worker/3"), room=2)
 CAUSE = "ModuleNotFoundError: No module named 'shop'"

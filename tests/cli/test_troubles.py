@@ -9,14 +9,14 @@ import pytest
 from support.listings import NOW, ON_HOSTS, SHOWN, TROUBLED, member
 
 from quaestor_actors.actors.messages.view import AgentView
-from quaestor_actors.cli.drawing.events import why_text
-from quaestor_actors.cli.drawing.folding import repeated_end
-from quaestor_actors.cli.drawing.next_step import advice, why
-from quaestor_actors.cli.drawing.status import lately_line, troubles
-from quaestor_actors.cli.drawing.text import clock_time, width_of
-from quaestor_actors.cli.drawing.troubles import trouble_lines, troubles_of, wrapped
+from quaestor_actors.core.diagnosis.remedies import remedy
 from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.operator.remedies import remedy
+from quaestor_actors.operations.views.events import why_text
+from quaestor_actors.operations.views.folding import repeated_end
+from quaestor_actors.operations.views.next_step import advice, why
+from quaestor_actors.operations.views.status import lately_line, troubles
+from quaestor_actors.operations.views.text import clock_time, width_of
+from quaestor_actors.operations.views.troubles import trouble_lines, troubles_of, wrapped
 
 WORKER = AgentView(agent="Worker", phase="running", reason="", waits_for=())
 AT, SINCE = clock_time(NOW - 9), clock_time(NOW - 60)

@@ -134,7 +134,7 @@ def test__manual__has_no_retired_word() -> None:
 
 
 def test__web_page__has_no_retired_word() -> None:
-    page = PACKAGE / "cli" / "page"
+    page = PACKAGE / "web" / "page"
     texts = [text for file in sorted(page.glob("*.js")) for text in quoted(file)]
     assert len(texts) > 50
     texts.append(Text(page / "index.html", 1, (page / "index.html").read_text(encoding="utf-8")))
@@ -142,7 +142,7 @@ def test__web_page__has_no_retired_word() -> None:
 
 
 def test__schemas__have_no_retired_word() -> None:
-    files = [*sorted((ROOT / "docs" / "schemas").glob("*.json")), PACKAGE / "cli" / "api" / "openapi.json"]
+    files = [*sorted((ROOT / "docs" / "schemas").glob("*.json")), PACKAGE / "web" / "api" / "openapi.json"]
     texts = [text for file in files for text in descriptions(file)]
     assert len(texts) > 100
     assert not (found := complaints(texts)), "\n".join(found)

@@ -8,8 +8,8 @@ import pytest
 from support.listings import NOW, SHOWN, TROUBLED, host, member
 
 from quaestor_actors.actors.messages.view import CoordinationView, HostView, TreeView
-from quaestor_actors.cli.goals.goals import WantedState, blocker_line
-from quaestor_actors.cli.goals.waiting import look_at, report
+from quaestor_actors.operations.waiting.goals import WantedState, blocker_line
+from quaestor_actors.operations.waiting.waiting import look_at, report
 
 
 def here(shown: TreeView) -> tuple[HostView, ...]:

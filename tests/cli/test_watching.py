@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 from support.listings import listings
 
-from quaestor_actors.cli.drawing.listing import Form, ShownList
-from quaestor_actors.cli.drawing.terminal import Screen
-from quaestor_actors.cli.drawing.watching import watch
+from quaestor_actors.cli.terminal.screen import Screen
+from quaestor_actors.cli.terminal.watch_mode import watch
 from quaestor_actors.errors import NotRunningError
+from quaestor_actors.operations.views.listing import Form, ShownList
 
 APPENDED = Screen(is_terminal=False, width=None, height=None, has_colours=False)
 IN_PLACE = Screen(is_terminal=True, width=80, height=24, has_colours=False)

@@ -17,8 +17,8 @@ from support.listings import XDS_CLIENTS
 from support.simple_tree import agent, cluster
 from support.xds_clients import BAD_POLICY, client
 
-from quaestor_actors.cli.findings.xds import of_clients
-from quaestor_actors.core.operator.diagnosis import Severity
+from quaestor_actors.cli.doctor.xds import of_clients
+from quaestor_actors.core.diagnosis.problems import Severity
 from quaestor_actors.core.spec import BalancerSpec, XdsSpec
 
 Start = Callable[[BalancerSpec], CommandedTree]

@@ -26,7 +26,7 @@ from support.ports import free_port
 from support.terminal import terminal
 from support.waiting import wait_until
 
-from quaestor_actors.cli.findings.etcd import of_endpoints
+from quaestor_actors.cli.doctor.etcd import of_endpoints
 from quaestor_actors.config import load_cluster
 
 TIMEOUT_S = 60.0

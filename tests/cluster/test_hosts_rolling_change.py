@@ -14,7 +14,7 @@ from support.host_cluster import PATIENCE_S, SLEEPERS, HostCluster, make_hosts, 
 from support.project_files import unpack_first_release
 from support.waiting import wait_until
 
-from quaestor_actors.cli.drawing.status import APPLY
+from quaestor_actors.operations.views.status import APPLY
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
@@ -88,10 +88,10 @@ def test__host_of_another_minor_version__works_with_the_others(tmp_path: Path, t
                 r'    scaled: tuple\[str, ...\] = \(\)\n    """[^"]*"""\n',
                 "    mood: str = 'fine'\n",
             ),
-            ("actors/root/view.py", r"            scaled=[^\n]*\n", "            mood='better',\n"),
-            ("actors/root/view.py", r"= package_version\(\)", "= '0.99.0'"),
-            ("cli/drawing/status.py", r'        "scaled": [^\n]*\n', ""),
-            ("cli/drawing/status.py", r", \*_scaled\(trees\)", ""),
+            ("daemon/root/view.py", r"            scaled=[^\n]*\n", "            mood='better',\n"),
+            ("daemon/root/view.py", r"= package_version\(\)", "= '0.99.0'"),
+            ("operations/views/status.py", r'        "scaled": [^\n]*\n', ""),
+            ("operations/views/status.py", r", \*_scaled\(trees\)", ""),
             ("core/crossing.py", r"OLDEST, NEWEST = 1, 3", "OLDEST, NEWEST = 1, 4"),
         ),
     )

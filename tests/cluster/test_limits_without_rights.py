@@ -10,8 +10,8 @@ import pytest
 from support.cluster import Cluster
 
 from quaestor_actors.adapters.members.limit_rights import rights_of
+from quaestor_actors.core.diagnosis.limit_rights import obstacle_of_machine
 from quaestor_actors.core.member.limits import Controller
-from quaestor_actors.core.operator.limit_rights import obstacle_of_machine
 
 
 def test__machine_without_the_controller__member_runs__and_the_warning_is_at_the_key(cluster: Cluster) -> None:

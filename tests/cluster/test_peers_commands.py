@@ -65,7 +65,7 @@ def test__status__imports_nothing_for_groups_while_no_daemon_runs(groups: Groups
     def loaded() -> set[str]:
         return set(subprocess.run(command, capture_output=True, text=True, check=False).stdout.split())
 
-    for_groups = {"quaestor_actors.cluster", "quaestor_actors.cli.drawing.peers"}
+    for_groups = {"quaestor_actors.cluster", "quaestor_actors.operations.views.peers"}
     assert loaded() & {*for_groups, "quaestor_actors.cli.commands.status"} == {"quaestor_actors.cli.commands.status"}
     groups.start("shop", "a")
     assert for_groups <= loaded()

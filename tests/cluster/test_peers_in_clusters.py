@@ -155,7 +155,7 @@ def test__before_a_service_joins__a_cluster_loads_and_starts_nothing_for_groups(
         expect(cluster, port)
         assert series(cluster.worker_ports[0]) != []
         # Only now.
-        assert "quaestor_actors.adapters.joined_services" in loaded(cluster)
+        assert "quaestor_actors.adapters.peers.joined_services" in loaded(cluster)
     assert not any(name.startswith("quaestor_actors.peers") for name in loaded(cluster))
 
 
@@ -163,7 +163,7 @@ def loaded(cluster: Cluster) -> set[str]:
     """Return the modules for groups that the launcher and its actors have imported."""
     logs = [cluster.directory / "launcher.out", *cluster.directory.glob("log/*/system.log")]
     names = {line.rpartition("|")[2].strip() for log in logs for line in log.read_text().splitlines()}
-    assert "quaestor_actors.actors.registry" in names
+    assert "quaestor_actors.actors.registry.registry_actor" in names
     return {
         name
         for name in names

@@ -15,14 +15,14 @@ from support.installed_copy import install
 from support.ports import free_port
 from support.waiting import wait_until
 
-from quaestor_actors.cli.findings.peers import of_version
+from quaestor_actors.cli.doctor.peers import of_version
 
 
 def spoil(package: Path) -> None:
     """Install a version of which the running one can use nothing."""
     for file in package.rglob("*.py"):
         file.write_text("raise ImportError('of the next version')")
-    for file in (*package.glob("cli/page/*"), package / "cli" / "api" / "openapi.json"):
+    for file in (*package.glob("web/page/*"), package / "web" / "api" / "openapi.json"):
         file.unlink()
 
 

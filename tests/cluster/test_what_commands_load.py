@@ -39,7 +39,7 @@ def test__status__loads_neither_grpc_nor_the_machines(running: Cluster) -> None:
     # Neither by its own imports nor with what the root answers.
     ours = {name for name in loaded if name.startswith("quaestor_actors.")}
     assert {"quaestor_actors.core.tree.child_actors", "quaestor_actors.core.spec"} & ours == set()
-    assert {"quaestor_actors.actors.messages.launcher", "quaestor_actors.cli.drawing.watching"} & ours == set()
+    assert {"quaestor_actors.actors.messages.launcher", "quaestor_actors.cli.terminal.watch_mode"} & ours == set()
     # No cluster has left members, so nobody looks at every process of the machine.
     assert "quaestor_actors.adapters.members.marks" not in ours
 
@@ -55,7 +55,8 @@ def test__status_that_the_launcher_runs__loads_next_to_nothing_itself(running: C
         "quaestor_actors.cli",
         "quaestor_actors.cli.handover",
         "quaestor_actors.cli.main",
-        "quaestor_actors.system_calls",
+        "quaestor_actors.util",
+        "quaestor_actors.util.system_calls",
     }
     assert {"click", "json", "socket"} & loaded == set()
 
@@ -64,10 +65,13 @@ def test__help__loads_no_verb(cluster: Cluster) -> None:
     ours = {name for name in loaded_by(cluster, "--help") if name.startswith("quaestor_actors.")}
     assert ours == {
         "quaestor_actors.cli",
-        "quaestor_actors.cli.exit_codes",
         "quaestor_actors.cli.handover",
         "quaestor_actors.cli.main",
         "quaestor_actors.cli.verbs",
         "quaestor_actors.errors",
-        "quaestor_actors.system_calls",
+        "quaestor_actors.operations",
+        "quaestor_actors.operations.advice",
+        "quaestor_actors.operations.exit_codes",
+        "quaestor_actors.util",
+        "quaestor_actors.util.system_calls",
     }

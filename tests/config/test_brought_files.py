@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster
 from quaestor_actors.config.difference import difference
 from quaestor_actors.core.agent.launch import fingerprints
-from quaestor_actors.core.operator.differences import described, differences
-from quaestor_actors.core.operator.plan import diff
+from quaestor_actors.core.changes.differences import described, differences
+from quaestor_actors.core.changes.plan import diff
 from quaestor_actors.core.spec import JobSpec, MissedRuns
 from quaestor_actors.errors import ConfigError
 

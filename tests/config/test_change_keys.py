@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.cli.findings.configuration import of_configuration
+from quaestor_actors.cli.doctor.configuration import of_configuration
 from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, load_cluster
 from quaestor_actors.core.agent.launch import fingerprints
 from quaestor_actors.core.agent.rules import max_surge_of
-from quaestor_actors.core.operator.differences import differences
+from quaestor_actors.core.changes.differences import differences
 from quaestor_actors.errors import ConfigError
 
 STEP = "executablePath: sh, restart: transient, probe: none"

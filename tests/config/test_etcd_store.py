@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support.certificates import Authority
 
-from quaestor_actors.cli.findings.configuration import _of_secrets
+from quaestor_actors.cli.doctor.configuration import _of_secrets
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, LoadedCluster, load_balancer, load_cluster
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import StoreSpec

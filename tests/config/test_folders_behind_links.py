@@ -11,7 +11,7 @@ from support.folders import point_at
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.core.agent.launch import fingerprints
 from quaestor_actors.core.spec import AgentSpec
-from quaestor_actors.files.folder_names import (
+from quaestor_actors.util.directory_names import (
     current_folder,
     remember_current_folder,
     replaced_current_folder,
@@ -125,7 +125,7 @@ def test__removed_current_folder__has_the_name_of_the_shell(releases: Path, monk
 def test__current_folder__behind_a_changed_link__has_a_successor(
     releases: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quaestor_actors.files.folder_names._kept", None)
+    monkeypatch.setattr("quaestor_actors.util.directory_names._kept", None)
     monkeypatch.chdir(releases / "current")
     # After the program changed its folder, the name does not mean the current one.
     monkeypatch.setenv("PWD", str(releases))

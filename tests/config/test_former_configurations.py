@@ -13,13 +13,13 @@ from support.folders import point_at
 from support.waiting import wait_until
 
 from quaestor_actors.adapters.members import processes
-from quaestor_actors.cli.asking.configuration import Reading, read_cluster, read_load_balancer
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
 from quaestor_actors.config.locate import FILE_OF_BOTH
 from quaestor_actors.core.agent.launch import fingerprints, launch_spec
+from quaestor_actors.core.changes.plan import diff
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator.plan import diff
 from quaestor_actors.errors import ConfigError
+from quaestor_actors.operations.queries.configuration import Reading, read_cluster, read_load_balancer
 
 CLUSTER = """
 clusterConfig: {name: c}

@@ -13,8 +13,8 @@ from quaestor_actors.cli import launcher
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.spec import ClusterSpec, HostSpec
-from quaestor_actors.system.guardian.configuration_source import Source
-from quaestor_actors.system.guardian.console import Console
+from quaestor_actors.daemon.launcher.configuration_source import Source
+from quaestor_actors.daemon.launcher.console import Console
 
 AS_ROOT = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to another user")
 

@@ -42,7 +42,7 @@ from quaestor_actors.config.keys.models import (
     XdsKeys,
 )
 from quaestor_actors.config.store import OF_CLIENTS, OF_MEMBERS
-from quaestor_actors.core.operator.differences import KEYS, differences
+from quaestor_actors.core.changes.differences import KEYS, differences
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError
 
@@ -221,14 +221,14 @@ def test__every_key__changes_the_specification_and_is_named_in_plans(
     if kind is EtcdKeys and key == "port":
         # A plan names the keys of the agent that `etcd` stands for.
         named[key] = named["ports"][0]
-    assert (key in named) is (key not in NOT_NAMED), f"give {key} its name in core/operator/differences.py"
+    assert (key in named) is (key not in NOT_NAMED), f"give {key} its name in core/changes/differences.py"
     if isinstance(value, int | float) and key not in NOT_NAMED:
-        assert named[key] == value, f"{key} has another unit in core/operator/differences.py"
+        assert named[key] == value, f"{key} has another unit in core/changes/differences.py"
 
 
 def test__every_field_of_the_specifications__has_a_name_for_people() -> None:
     compared = {kind: {field.name for field in fields(kind) if field.compare} for kind in specifications()}
-    assert {kind: set(keys) for kind, keys in KEYS.items()} == compared, "see KEYS in core/operator/differences.py"
+    assert {kind: set(keys) for kind, keys in KEYS.items()} == compared, "see KEYS in core/changes/differences.py"
 
 
 def test__every_field_of_the_specifications__is_read() -> None:

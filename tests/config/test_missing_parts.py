@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from quaestor_actors.cli.exit_codes import ExitCode, exit_code
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
 from quaestor_actors.config.checks.this_host import NotThisHostError, own_address, own_host
 from quaestor_actors.config.yaml.report import Place, Report
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError
+from quaestor_actors.operations.exit_codes import ExitCode, exit_code
 
 LATE = """
 clusterConfig:

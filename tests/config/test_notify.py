@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from support.config_hosts import agent, complaints, load
 
-from quaestor_actors.core.operator.differences import described, differences
-from quaestor_actors.core.operator.plan import diff
+from quaestor_actors.core.changes.differences import described, differences
+from quaestor_actors.core.changes.plan import diff
 from quaestor_actors.core.spec import ClusterSpec, IncidentKind, ReceiverSpec, WebhookSpec
 
 URL = "https://hooks.slack.com/services/T012/B034/aB3dE6gH9jK2mN5pQ8sT1vW4"

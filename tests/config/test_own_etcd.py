@@ -11,7 +11,7 @@ from support.etcd import program
 
 from quaestor_actors.config import CLUSTER_FILE, LoadedCluster, load_cluster
 from quaestor_actors.core.agent.rules import rules_of
-from quaestor_actors.core.change.planning import plan_change
+from quaestor_actors.core.changes.planning import plan_change
 from quaestor_actors.core.etcd.agent import find_cookie_directory, find_kept_etcd, read_flags
 from quaestor_actors.errors import ConfigError
 

@@ -8,7 +8,7 @@ import pytest
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_balancer, load_cluster
 from quaestor_actors.config.loaded import LoadedCluster
-from quaestor_actors.core.operator.differences import described, differences
+from quaestor_actors.core.changes.differences import described, differences
 from quaestor_actors.core.spec import BalancerSpec, ServiceSpec
 from quaestor_actors.errors import ConfigError
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.operator.api_access import (
+from quaestor_actors.core.access.api_access import (
     ApiToken,
     Permission,
     find_unknown_agents,

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from quaestor_actors.core.diagnosis.certificates import certificates_of
 from quaestor_actors.core.location import ClientTls
-from quaestor_actors.core.operator.certificates import certificates_of
 from quaestor_actors.core.spec import ApiSpec, BalancerSpec, ClusterSpec, StoreSpec
 
 

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from quaestor_actors.core.change.planning import plan_change
-from quaestor_actors.core.operator.confirmation import digest_plan, find_difference
-from quaestor_actors.core.operator.plan import Action, Plan
+from quaestor_actors.core.changes.confirmation import digest_plan, find_difference
+from quaestor_actors.core.changes.plan import Action, Plan
+from quaestor_actors.core.changes.planning import plan_change
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from quaestor_actors.core.operator.diagnosis import (
+from quaestor_actors.core.diagnosis.problems import (
     SKEW_S,
     Severity,
     of_certificate,

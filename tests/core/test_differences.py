@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.core.operator.differences import Change, described, differences
+from quaestor_actors.core.changes.differences import Change, described, differences
 from quaestor_actors.core.probe import ProbeSpec
 from quaestor_actors.core.restart import Intensity, RestartType
 from quaestor_actors.core.spec import UNLIMITED, AgentSpec, Condition, OutputSpec, RecyclingSpec, RestartSpec

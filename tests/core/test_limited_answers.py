@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from quaestor_actors.core.operator.limited_answers import HIDDEN, AnswerFilter
+from quaestor_actors.core.access.limited_answers import HIDDEN, AnswerFilter
 
 NAMES = frozenset({"Web", "Web-Admin", "We", "Pay roll", "serving", "2026"})
 

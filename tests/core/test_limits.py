@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from quaestor_actors.core.diagnosis.limit_rights import Rights, descendants, obstacle
+from quaestor_actors.core.diagnosis.remedies import remedy
 from quaestor_actors.core.member.limits import Controller, Limits, group_name, kill_reason, limits_in
-from quaestor_actors.core.operator.limit_rights import Rights, descendants, obstacle
-from quaestor_actors.core.operator.remedies import remedy
 
 LIMITS = Limits.of(100_000_000, 0.25)
 SERVICE = Rights(

@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quaestor_actors.core.operator.masking import Masker, without_values
-from quaestor_actors.core.operator.secret_values import select_secrets
+from quaestor_actors.core.secrets.masking import Masker, without_values
+from quaestor_actors.core.secrets.secret_values import select_secrets
 
 SECRETS = ("Tr0ub4dor\\x9-Kq", "a b/c+d&e<f>'g\"h%41$i!~*(z", "Pässwört-€-😀-\u00a0-9", "tab\there  and\\nthere")
 

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from quaestor_actors.core.agent.launch import fingerprints
-from quaestor_actors.core.change.planning import RunningMember, plan_change
-from quaestor_actors.core.operator import plan
-from quaestor_actors.core.operator.plan import Action, Plan
+from quaestor_actors.core.changes import plan
+from quaestor_actors.core.changes.plan import Action, Plan
+from quaestor_actors.core.changes.planning import RunningMember, plan_change
 from quaestor_actors.core.restart import Strategy
 from quaestor_actors.core.spec import (
     AgentSpec,

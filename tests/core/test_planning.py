@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from quaestor_actors.core.change import interim, leaving
-from quaestor_actors.core.change.planning import NOT_UNDONE, TWO_PROCESSES, RunningMember, plan_change
-from quaestor_actors.core.operator.change import Canary, Change
+from quaestor_actors.core.changes import interim, leaving
+from quaestor_actors.core.changes.planning import NOT_UNDONE, TWO_PROCESSES, RunningMember, plan_change
+from quaestor_actors.core.changes.verdict import Canary, Change
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.restart import RestartType
 from quaestor_actors.core.spec import (

@@ -7,8 +7,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quaestor_actors.core.member.state import MemberState
-from quaestor_actors.core.operator import readiness
-from quaestor_actors.core.operator.readiness import (
+from quaestor_actors.core.spec import (
+    LOAD_BALANCER,
+    AgentSpec,
+    BalancerSpec,
+    ClusterSpec,
+    Condition,
+    ShutdownAction,
+    StopSpec,
+)
+from quaestor_actors.core.tree import readiness
+from quaestor_actors.core.tree.readiness import (
     STATUS_PERIOD_S,
     TREE_START_S,
     AgentsChanged,
@@ -25,15 +34,6 @@ from quaestor_actors.core.operator.readiness import (
     RootAnswered,
     TimePassed,
     TreeLost,
-)
-from quaestor_actors.core.spec import (
-    LOAD_BALANCER,
-    AgentSpec,
-    BalancerSpec,
-    ClusterSpec,
-    Condition,
-    ShutdownAction,
-    StopSpec,
 )
 
 WORKER = AgentSpec(agent_type="Worker", executable="/bin/worker", process_count=2, startup_deadline_s=8.0)

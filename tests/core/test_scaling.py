@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from quaestor_actors.core.agent.launch import fingerprints
-from quaestor_actors.core.operator import plan
-from quaestor_actors.core.operator.scaling import Unscalable, scaled
+from quaestor_actors.core.changes import plan
+from quaestor_actors.core.changes.scaling import Unscalable, scaled
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, AgentSpec, BalancerSpec, ClusterSpec
 
 FIXED = AgentSpec(agent_type="Fixed", executable="/bin/worker", process_count=3, ports=(5161, 5162, 5163))

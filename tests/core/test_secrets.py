@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quaestor_actors.core.operator.secrets import is_secret, masked, masked_change
+from quaestor_actors.core.secrets.configuration_masking import is_secret, masked, masked_change
 
 SECRET = (
     *("PASSWORD", "DB_PASS", "dbPassword", "PGPASSWORD", "MYSQL_PWD", "DB_PW", "API_KEY", "apiKey", "SENTRY_DSN"),

@@ -9,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quaestor_actors.core.agent.state import Phase
+from quaestor_actors.core.changes import plan
+from quaestor_actors.core.changes.plan import Action
 from quaestor_actors.core.hosts import finding, membership
 from quaestor_actors.core.hosts.finding import ActorStanding, Trouble
 from quaestor_actors.core.hosts.membership import HostState, Membership
-from quaestor_actors.core.operator import plan
-from quaestor_actors.core.operator.plan import Action
 from quaestor_actors.core.restart import Intensity, RestartType, Strategy
 from quaestor_actors.core.spec import ActorSpec, AgentSpec, ClusterSpec, HostSpec
 from quaestor_actors.core.tree import cluster_agents

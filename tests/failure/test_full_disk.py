@@ -14,10 +14,10 @@ from support.waiting import wait_until
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.history import History
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock, SystemRecord, write_atomically
+from quaestor_actors.core.changes.history import Result
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator.history import Result
-from quaestor_actors.system.guardian.runtime_files import RuntimeFiles
-from quaestor_actors.system.network.cookie import COOKIE_BYTES, load_cookie, load_or_create_cookie
+from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
+from quaestor_actors.transport.cookie import COOKIE_BYTES, load_cookie, load_or_create_cookie
 
 RECORD = SystemRecord(admin_port=1, root_address="127.0.0.1:2")
 

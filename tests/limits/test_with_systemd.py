@@ -27,7 +27,7 @@ from support.limited_site import (
 )
 from support.waiting import wait_until
 
-from quaestor_actors.system.guardian.service_unit import start_command
+from quaestor_actors.daemon.launcher.service_unit import start_command
 
 pytestmark = [needs_cgroup_v2, pytest.mark.skipif(not HAS_SYSTEMD, reason="needs systemd"), pytest.mark.timeout(1500)]
 

@@ -40,21 +40,21 @@ FAULTS_OF_ALERTS = (
     ),
     Fault(
         name="alerts: a member that an operator has started counts as well at once",
-        file="actors/present_troubles.py",
+        file="actors/alerts/alert_conditions.py",
         old="            if one.failures or at < one.since + STEADY_S:\n",
         new="            if one.failures:\n",
         tests=_TOLD,
     ),
     Fault(
         name="alerts: members of an agent that is given up are told one by one",
-        file="actors/present_troubles.py",
+        file="actors/alerts/alert_conditions.py",
         old="if name in given_up or (",
         new="if (",
         tests=_TOLD,
     ),
     Fault(
         name="alerts: messages are sent before they are written down",
-        file="actors/notifier.py",
+        file="actors/alerts/notifier_actor.py",
         old="        self._save()\n        self._send_due()\n\n    def _output",
         new="        self._send_due()\n\n    def _output",
         tests=_TOLD,
@@ -89,7 +89,7 @@ FAULTS_OF_ALERTS = (
     ),
     Fault(
         name="alerts: every host reports a lost one",
-        file="actors/present_troubles.py",
+        file="actors/alerts/alert_conditions.py",
         old="    is_first = next(there, own) == own\n",
         new="    is_first = True\n",
         tests=_OF_HOSTS,

@@ -11,7 +11,7 @@ _SHOWN = ("tests/cli/test_history_command.py",)
 FAULTS_OF_FORMER_CONFIGURATIONS = (
     Fault(
         name="former configurations: a failed one counts as in force",
-        file="core/operator/history.py",
+        file="core/changes/history.py",
         old="frozenset({Result.ROLLED_BACK, Result.ABORTED})",
         new="frozenset({Result.ABORTED})",
         tests=_FILES,
@@ -60,7 +60,7 @@ FAULTS_OF_FORMER_CONFIGURATIONS = (
     ),
     Fault(
         name="former configurations: a release that was removed is looked for",
-        file="files/folder_names.py",
+        file="util/directory_names.py",
         old="link: target if paths.is_folder(target) else paths.real(link)",
         new="link: target",
         tests=_AGAIN,
@@ -81,14 +81,14 @@ FAULTS_OF_FORMER_CONFIGURATIONS = (
     ),
     Fault(
         name="former configurations: a name that begins like a link is taken for it",
-        file="files/folder_names.py",
+        file="util/directory_names.py",
         old=r"(?![\w.-])",
         new="",
         tests=_AGAIN,
     ),
     Fault(
         name="former configurations: a comment makes files other ones",
-        file="cli/asking/history.py",
+        file="operations/queries/history.py",
         old="return now == then",
         new="return False",
         tests=_SHOWN,

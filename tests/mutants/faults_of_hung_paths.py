@@ -10,14 +10,14 @@ _SILENCE = ("tests/actors/test_silent_supervisors.py",)
 FAULTS_OF_HUNG_PATHS = (
     Fault(
         name="hung: a late call blocks no path below it",
-        file="files/bounded.py",
+        file="util/bounded.py",
         old=""" or subject.startswith(f"{self.subject.rstrip('/')}/")""",
         new="",
         tests=_FILES,
     ),
     Fault(
         name="hung: a late write is made twice",
-        file="files/bounded.py",
+        file="util/bounded.py",
         old="            if answered is not None and release is None:",
         new="            if False:",
         tests=_FILES,
@@ -38,7 +38,7 @@ FAULTS_OF_HUNG_PATHS = (
     ),
     Fault(
         name="hung: a new mount goes unnoticed",
-        file="files/mounts.py",
+        file="util/mounts.py",
         old="self._table is None or self._changes.poll(0)",
         new="self._table is None",
         tests=("tests/adapters/test_mounts.py",),
@@ -52,7 +52,7 @@ FAULTS_OF_HUNG_PATHS = (
     ),
     Fault(
         name="hung: a status does not ask the carrier",
-        file="actors/root/root.py",
+        file="daemon/root/root.py",
         old="self._children.ask(name)",
         new="pass",
         tests=_SILENCE,

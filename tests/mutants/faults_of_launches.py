@@ -24,14 +24,14 @@ FAULTS_OF_LAUNCHES = (
     ),
     Fault(
         name="launches: an emptied file counts",
-        file="system/guardian/configuration_source.py",
+        file="daemon/launcher/configuration_source.py",
         old="elif emptied is not None:",
         new="elif False:",
         tests=_FILES,
     ),
     Fault(
         name="launches: a removal counts at once",
-        file="core/operator/unfinished_files.py",
+        file="core/changes/unfinished_files.py",
         old="REMOVAL_WAIT_S: Final = 10.0",
         new="REMOVAL_WAIT_S: Final = 0.0",
         tests=_FILES,
@@ -45,7 +45,7 @@ FAULTS_OF_LAUNCHES = (
     ),
     Fault(
         name="launches: the watch forgets the files that a launch has refused",
-        file="system/guardian/configuration_source.py",
+        file="daemon/launcher/configuration_source.py",
         old="self._files.count_as_changed()",
         new="pass",
         tests=_FILES,
@@ -66,7 +66,7 @@ FAULTS_OF_LAUNCHES = (
     ),
     Fault(
         name="launches: the start waits for members that cannot start",
-        file="core/operator/readiness.py",
+        file="core/tree/readiness.py",
         old=" or name in blocked for",
         new=" for",
         tests=("tests/core/test_readiness.py",),

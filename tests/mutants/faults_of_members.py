@@ -319,14 +319,14 @@ FAULTS_OF_MEMBERS = (
     ),
     Fault(
         name="shared port: the health check of one process is that of any",
-        file="actors/prober.py",
+        file="actors/agent/prober.py",
         old="if plan.use_tls else None,\n        process=request.process,\n",
         new="if plan.use_tls else None,\n",
         tests=("tests/actors/test_prober.py",),
     ),
     Fault(
         name="a port can be shared although its server forbids it",
-        file="serving/ports.py",
+        file="util/ports.py",
         old="if error.errno not in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:",
         new="if error.errno not in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EADDRINUSE}:",
         tests=("tests/adapters/test_ports.py",),

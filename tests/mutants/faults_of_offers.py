@@ -24,14 +24,14 @@ FAULTS_OF_OFFERS = (
     ),
     Fault(
         name="offers: the members of a removed agent do not count",
-        file="actors/root/offer_inquiries.py",
+        file="daemon/root/offer_inquiries.py",
         old="each.replaced + leaving[each.service]",
         new="each.replaced",
         tests=_TREE,
     ),
     Fault(
         name="offers: only the first frontend is asked",
-        file="actors/root/offer_inquiries.py",
+        file="daemon/root/offer_inquiries.py",
         old="self._plans.spec, self._plans.balancers",
         new="self._plans.spec, self._plans.balancers[:1]",
         tests=_TREE,

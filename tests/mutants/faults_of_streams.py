@@ -12,28 +12,28 @@ _FOLLOWER = ("tests/adapters/test_output_file.py",)
 FAULTS_OF_STREAMS = (
     Fault(
         name="streams: a client that comes back misses what was written late",
-        file="cli/api/received_events.py",
+        file="web/api/received_events.py",
         old="one.event.at >= self.since.get(one.host, 0.0)",
         new="one.event.at >= max(self.since.values())",
         tests=_EVENTS,
     ),
     Fault(
         name="streams: the id of an event grows for ever",
-        file="cli/api/received_events.py",
+        file="web/api/received_events.py",
         old="if at >= self.since.get(host, 0.0)}",
         new="}",
         tests=_EVENTS,
     ),
     Fault(
         name="streams: an event of another host has another digest there",
-        file="cli/api/received_events.py",
+        file="web/api/received_events.py",
         old='f"{event.at % 1:.3f}"',
         new='f"{event.at:.3f}"',
         tests=_EVENTS,
     ),
     Fault(
         name="streams: they outlive their token",
-        file="cli/api/streams.py",
+        file="web/api/streams.py",
         old="                if not asked.is_valid():\n                    return\n",
         new="",
         tests=_STREAMS,

@@ -276,7 +276,7 @@ FAULTS_OF_SUPERVISION = (
     ),
     Fault(
         name="more members than ports",
-        file="core/operator/scaling.py",
+        file="core/changes/scaling.py",
         old="    if agent.ports and count > len(agent.ports):",
         new="    if agent.ports and count > 1 + len(agent.ports):",
         tests=("tests/core/test_scaling.py",),

@@ -19,14 +19,14 @@ FAULTS_OF_TELEMETRY = (
     ),
     Fault(
         name="metrics: a member that the balancer withholds has a load",
-        file="actors/metrics_families.py",
+        file="actors/metrics/families.py",
         old="if each.load is not None and each.address in members",
         new="if each.address in members",
         tests=_METRICS,
     ),
     Fault(
         name="metrics: a host that is lost counts as joined",
-        file="actors/metrics_families.py",
+        file="actors/metrics/families.py",
         old="host.state == HostState.JOINED",
         new="host.state != HostState.AWAITED",
         tests=_METRICS,
@@ -54,7 +54,7 @@ FAULTS_OF_TELEMETRY = (
     ),
     Fault(
         name="traces: a stream of responses cannot be cancelled",
-        file="serving/tracing.py",
+        file="util/tracing.py",
         old="    return without",
         new="    return nullcontext()",
         tests=_CALLS,
@@ -75,7 +75,7 @@ FAULTS_OF_TELEMETRY = (
     ),
     Fault(
         name="traces: a thread stays in the trace of its last message",
-        file="serving/tracing.py",
+        file="util/tracing.py",
         old="        detach(token)",
         new="        pass",
         tests=_MESSAGES,

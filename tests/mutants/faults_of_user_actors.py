@@ -72,7 +72,7 @@ FAULTS_OF_USER_ACTORS = (
     ),
     Fault(
         name="user actors: every host is asked for one that is on a certain one",
-        file="actors/hosts.py",
+        file="actors/hosts/hosts_actor.py",
         old='return [name for name in others if request.host in {"", name}]',
         new="return others",
         tests=_FINDING,
@@ -107,7 +107,7 @@ FAULTS_OF_USER_ACTORS = (
     ),
     Fault(
         name="user actors: a given-up essential actor does not end the cluster",
-        file="actors/root/user_actors.py",
+        file="daemon/root/user_actors.py",
         old="            if phase is not known.report.phase:",
         new="            if phase is known.report.phase:",
         tests=_ACTORS,
@@ -121,7 +121,7 @@ FAULTS_OF_USER_ACTORS = (
     ),
     Fault(
         name="user actors: a class of the configuration's folder hides another one",
-        file="adapters/actor_class.py",
+        file="adapters/members/actor_class.py",
         old="sys.path.append(folder)",
         new="sys.path.insert(0, folder)",
         tests=_CONFIG,

@@ -99,7 +99,7 @@ def test__installed_package__is_the_wheel_s(installed: Path, tmp_path: Path) -> 
 def test__installed_wheel__has_every_file_of_the_page(installed: Path) -> None:
     page = next(installed.parent.glob("lib/python*/site-packages/quaestor_actors/cli/page"))
     assert {each.name for each in page.iterdir()} == {
-        each.name for each in (ROOT / "quaestor_actors/cli/page").iterdir()
+        each.name for each in (ROOT / "quaestor_actors/web/page").iterdir()
     }
 
 

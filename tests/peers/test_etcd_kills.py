@@ -18,8 +18,8 @@ from quaestor_actors.adapters.keeper.care import EtcdCare
 from quaestor_actors.core.etcd import upkeep
 from quaestor_actors.core.etcd.faults import careful_arguments
 from quaestor_actors.core.store import Put, StoreError
-from quaestor_actors.files.etcd_program import version_of
 from quaestor_actors.peers.own_etcd import RULES
+from quaestor_actors.util.etcd_program import version_of
 
 KILLS = 4
 WRITERS = 12

@@ -9,7 +9,7 @@ from support.drawn_configurations import JOB, SERVERS, STEPS, Agent, Draft, agen
 from support.simple_cluster import AGENTS_FILE, MACHINE, OFFER_S, Run, SimpleCluster
 
 from quaestor_actors.actors.messages.view import TreeView
-from quaestor_actors.core.operator.history import Entry, Past, Result
+from quaestor_actors.core.changes.history import Entry, Past, Result
 
 OPEN = frozenset({Result.TRIAL, Result.CANARY, Result.PAUSED})
 """The results with which members may have either configuration."""

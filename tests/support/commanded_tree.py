@@ -30,20 +30,20 @@ from quaestor_actors.adapters.records.runtime_directory import (
     system_text,
     write_atomically,
 )
-from quaestor_actors.cli.acting import trial
-from quaestor_actors.cli.asking import hosts as asking
-from quaestor_actors.cli.asking.configuration import Reading, read_cluster
-from quaestor_actors.cli.asking.history import entry_of, history_of
 from quaestor_actors.cli.commands import apply, host_by_host, plan, wait
-from quaestor_actors.cli.goals import following
+from quaestor_actors.cli.terminal import following
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.errors import ConfigError
+from quaestor_actors.operations.actions import trial
+from quaestor_actors.operations.queries import hosts as asking
+from quaestor_actors.operations.queries.configuration import Reading, read_cluster
+from quaestor_actors.operations.queries.history import entry_of, history_of
 
 LAUNCHER_PID = 4711
 
 
 class ReadHere:
-    """A `cli.asking.configuration.Reader` without a child process: pytest's own has threads, and must not be forked."""
+    """A configuration `Reader` without a child process: pytest's own has threads, and must not be forked."""
 
     def __init__(self, read: Callable[[Path | None], Reading], directory: Path | None) -> None:
         self._reading = read(directory)
@@ -54,7 +54,7 @@ class ReadHere:
 
 
 class CommandedTree:
-    """The stand-in for `system.network.actor_system.Connection`."""
+    """The stand-in for `transport.actor_system.Connection`."""
 
     def __init__(self, tree: SimpleTree) -> None:
         self.tree = tree

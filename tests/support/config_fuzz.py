@@ -35,8 +35,8 @@ from quaestor_actors.config import balancer as balancer_reader
 from quaestor_actors.core.agent import group
 from quaestor_actors.core.agent.launch import fingerprints
 from quaestor_actors.core.agent.rules import registrations_of, rules_of
+from quaestor_actors.core.changes.plan import Plan, diff
 from quaestor_actors.core.environment import COOKIE_VARIABLE
-from quaestor_actors.core.operator.plan import Plan, diff
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.core.tree import cluster_agents as cluster
 from quaestor_actors.core.tree.user_actor_hosts import actors_here, hosts_of

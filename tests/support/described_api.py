@@ -7,7 +7,7 @@ from typing import Any
 
 import jsonschema
 
-from quaestor_actors.cli.api.openapi import DOCUMENT
+from quaestor_actors.web.api.openapi import DOCUMENT
 
 DESCRIBED: dict[str, Any] = json.loads(DOCUMENT.read_text())
 OPERATIONS = sorted((method, path) for path, methods in DESCRIBED["paths"].items() for method in methods)

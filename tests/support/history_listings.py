@@ -7,11 +7,11 @@ from typing import Any
 
 from support.listings import NOW
 
-from quaestor_actors.cli.drawing.history import entry_listing, history_listing
-from quaestor_actors.cli.drawing.listing import ShownList
+from quaestor_actors.core.changes.history import Entry, Past, Result
+from quaestor_actors.core.changes.verdict import Canary, ChangeStep, StepKind
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator.change import Canary, ChangeStep, StepKind
-from quaestor_actors.core.operator.history import Entry, Past, Result
+from quaestor_actors.operations.views.history import entry_listing, history_listing
+from quaestor_actors.operations.views.listing import ShownList
 
 _CONFIGURATION = Configuration(
     files={"/srv/shop/current/quaestor.cluster.config.yml": b"agents: []\n"},

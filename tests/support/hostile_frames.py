@@ -11,8 +11,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from quaestor_actors.system.network.frames import to_wire
-from quaestor_actors.system.network.sealing import Kind, Sealer
+from quaestor_actors.transport.frames import to_wire
+from quaestor_actors.transport.sealing import Kind, Sealer
 
 
 class PickleBomb:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from quaestor_actors.files.running_code import DIRECTORY
+from quaestor_actors.util.running_code import DIRECTORY
 
 
 def install(site: Path) -> Path:

@@ -33,7 +33,7 @@ USER = "nobody"
 PATIENCE_S = 240.0
 """An emulated processor is twenty times as slow."""
 PRELOADED = (
-    *("config", "cli.findings.clusters", "cli.findings.configuration"),
+    *("config", "cli.doctor.clusters", "cli.doctor.configuration"),
     *(f"cli.commands.{verb}" for verb in ("apply", "check", "doctor", "install_service", "status")),
 )
 KILLED = "killed for memory at 30 MB: it has reached its memoryLimitMegabytes"

@@ -25,13 +25,19 @@ from quaestor_actors.cli.commands.health import HealthAnswer, health_listing
 from quaestor_actors.cli.commands.load import Load, load_listing
 from quaestor_actors.cli.commands.notify import NotifyRow, notify_listing
 from quaestor_actors.cli.commands.version import version_listing
-from quaestor_actors.cli.drawing.events import HostEvent, host_events_listing
-from quaestor_actors.cli.drawing.explain import Explained
-from quaestor_actors.cli.drawing.explain_service import ExplainedService, service_listing
-from quaestor_actors.cli.drawing.hosts import hosts_listing
-from quaestor_actors.cli.drawing.listing import ShownList
-from quaestor_actors.cli.drawing.plan import plan_listing
-from quaestor_actors.cli.drawing.registry import (
+from quaestor_actors.core.balancing.load import LoadReport
+from quaestor_actors.core.changes.plan import Action, Plan
+from quaestor_actors.core.diagnosis.problems import Finding, Severity
+from quaestor_actors.core.event import Event, EventKind
+from quaestor_actors.core.location import Location
+from quaestor_actors.core.registry.owner_record import Owner
+from quaestor_actors.operations.views.events import HostEvent, host_events_listing
+from quaestor_actors.operations.views.explain import Explained
+from quaestor_actors.operations.views.explain_service import ExplainedService, service_listing
+from quaestor_actors.operations.views.hosts import hosts_listing
+from quaestor_actors.operations.views.listing import ShownList
+from quaestor_actors.operations.views.plan import plan_listing
+from quaestor_actors.operations.views.registry import (
     Contents,
     Health,
     HealthState,
@@ -39,16 +45,10 @@ from quaestor_actors.cli.drawing.registry import (
     RegistryEntry,
     contents_listing,
 )
-from quaestor_actors.cli.drawing.status import ClusterStatus, status_listing, with_loads
-from quaestor_actors.cli.drawing.top import MachineLoad, Measured, top_listing
-from quaestor_actors.cli.drawing.tree import tree_listing
-from quaestor_actors.cli.drawing.xds import XdsClientRow, clients_listing
-from quaestor_actors.core.balancing.load import LoadReport
-from quaestor_actors.core.event import Event, EventKind
-from quaestor_actors.core.location import Location
-from quaestor_actors.core.operator.diagnosis import Finding, Severity
-from quaestor_actors.core.operator.plan import Action, Plan
-from quaestor_actors.core.registry.owner_record import Owner
+from quaestor_actors.operations.views.status import ClusterStatus, status_listing, with_loads
+from quaestor_actors.operations.views.top import MachineLoad, Measured, top_listing
+from quaestor_actors.operations.views.tree import tree_listing
+from quaestor_actors.operations.views.xds import XdsClientRow, clients_listing
 
 NOW = 1_000_000.0
 

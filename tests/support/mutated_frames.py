@@ -12,8 +12,8 @@ from random import Random
 
 from support.hostile_frames import PickleBomb
 
-from quaestor_actors.system.network.frames import to_wire
-from quaestor_actors.system.network.sealing import MAX_AGE_S, Kind, Sealer
+from quaestor_actors.transport.frames import to_wire
+from quaestor_actors.transport.sealing import MAX_AGE_S, Kind, Sealer
 
 MOST_OPEN = 100
 """The limit of connections that are open at the same time."""

@@ -11,10 +11,10 @@ from typing import Any
 
 from support.cluster import ROOT
 
-from quaestor_actors.cli.api.app import OPERATIONS
-from quaestor_actors.cli.api.openapi import DOCUMENT
-from quaestor_actors.cli.api.operations import JSON, Operation, Parameter
-from quaestor_actors.core.operator.api_access import Permission
+from quaestor_actors.core.access.api_access import Permission
+from quaestor_actors.web.api.app import OPERATIONS
+from quaestor_actors.web.api.openapi import DOCUMENT
+from quaestor_actors.web.api.operations import JSON, Operation, Parameter
 
 _SELECT = Parameter(
     name="select",

@@ -7,11 +7,11 @@ from typing import Any
 
 from support.listings import NOW
 
-from quaestor_actors.cli.drawing.explain_group import ExplainedGroup, group_listing
-from quaestor_actors.cli.drawing.listing import ShownList
-from quaestor_actors.cli.drawing.peers import groups_of, peers_listing
-from quaestor_actors.cli.drawing.peers_etcd import stores_of
 from quaestor_actors.core.event import Event, EventKind
+from quaestor_actors.operations.views.explain_group import ExplainedGroup, group_listing
+from quaestor_actors.operations.views.listing import ShownList
+from quaestor_actors.operations.views.peers import groups_of, peers_listing
+from quaestor_actors.operations.views.peers_etcd import stores_of
 
 
 def peer(identifier: str, role: str, **changes: Any) -> dict[str, Any]:

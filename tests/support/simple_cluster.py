@@ -27,12 +27,12 @@ from support.simple_tree import MOST_STEPS
 from quaestor_actors.actors.messages.launcher import Changed
 from quaestor_actors.actors.messages.status import StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
-from quaestor_actors.actors.root.root import RootSupervisor
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.records import history
+from quaestor_actors.core.changes.history import Past
 from quaestor_actors.core.configuration import CLUSTER_FILE
 from quaestor_actors.core.member.state import Health
-from quaestor_actors.core.operator.history import Past
+from quaestor_actors.daemon.root.root import RootSupervisor
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.testing.processes import FakeProcess
 

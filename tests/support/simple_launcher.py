@@ -17,14 +17,14 @@ from quaestor_actors.actors.messages.launcher import StartRoot
 from quaestor_actors.adapters.machine.file_writers import FileWriters
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.cli import starting
-from quaestor_actors.cli.asking.configuration import Reading, read_cluster
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.daemon.launcher import configuration_source, scale_notes
+from quaestor_actors.daemon.launcher.configuration_source import Source
+from quaestor_actors.daemon.launcher.loop import Guardian, GuardianReport
+from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
 from quaestor_actors.errors import ConfigError
-from quaestor_actors.system.guardian import configuration_source, scale_notes
-from quaestor_actors.system.guardian.configuration_source import Source
-from quaestor_actors.system.guardian.guardian import Guardian, GuardianReport
-from quaestor_actors.system.guardian.runtime_files import RuntimeFiles
+from quaestor_actors.operations.queries.configuration import Reading, read_cluster
 from quaestor_actors.testing.processes import FakeProcesses
 
 

@@ -15,7 +15,6 @@ from typing import Any
 from support.simple_traffic import SimpleTraffic
 
 from quaestor_actors.actors.outside import Outside
-from quaestor_actors.adapters import warden
 from quaestor_actors.adapters.balancing.balancer import Balancer, BalancerStatus, LocationStatus, Notice
 from quaestor_actors.adapters.balancing.frontend import FrontendState
 from quaestor_actors.adapters.connections.event_loop import LoopThread
@@ -28,7 +27,7 @@ from quaestor_actors.adapters.health.idleness import IdlenessWatch, IdleTarget
 from quaestor_actors.adapters.machine.descriptors import Descriptors
 from quaestor_actors.adapters.machine.mailbox import Mailbox
 from quaestor_actors.adapters.machine.timer import Timer
-from quaestor_actors.adapters.members import start_needs
+from quaestor_actors.adapters.members import fencing_watchdog, start_needs
 from quaestor_actors.adapters.members.floating_processes import FloatingProcesses
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.adapters.output.file_watch import FileWatch
@@ -465,7 +464,7 @@ class World:
             start_needs.lacking: lambda spec: self.lacking.get(spec.agent_type, ""),
             EtcdStore: lambda *_, **__: self.store,
             FloatingProcesses: partial(Marked, self),
-            warden.start: lambda _: self._start_warden(),
+            fencing_watchdog.start: lambda _: self._start_warden(),
             Mailbox: self._new_mailbox,
             LoopThread: FakeLoop,
             HealthWatch: lambda timing, on_report, **_: WorldProbe(self, timing, on_report),

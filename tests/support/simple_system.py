@@ -20,13 +20,13 @@ from support.simple_outside import SimpleOutside, World
 from thespian.actors import ActorSystem, ChildActorExited, WatchMessage
 from thespian.system.simpleSystemBase import PendingSend
 
+from quaestor_actors.actors.agent.prober import ProberActor
 from quaestor_actors.actors.agent.supervisor import AgentSupervisor
 from quaestor_actors.actors.base import ProcessActor, TreeActor
 from quaestor_actors.actors.carrier import Carrier
-from quaestor_actors.actors.coordinator import CoordinatorActor
+from quaestor_actors.actors.hosts.coordinator_actor import CoordinatorActor
 from quaestor_actors.actors.messages.supervision import CarriedAddress, Several, ToCarried
-from quaestor_actors.actors.prober import ProberActor
-from quaestor_actors.actors.registry import RegistryActor
+from quaestor_actors.actors.registry.registry_actor import RegistryActor
 from quaestor_actors.adapters.records.state_file import StateFile
 from quaestor_actors.testing.clock import FakeTimer
 from quaestor_actors.testing.processes import FakeProcess

@@ -17,10 +17,10 @@ from quaestor_actors.actors.messages.operator import CommandRequest
 from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.supervision import Identity, Stop, Stopped
 from quaestor_actors.actors.messages.view import MemberView, TreeView
-from quaestor_actors.actors.root.root import RootSupervisor
+from quaestor_actors.core.changes.plan import former_agents
 from quaestor_actors.core.location import Registration
-from quaestor_actors.core.operator.plan import former_agents
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec, ShutdownAction
+from quaestor_actors.daemon.root.root import RootSupervisor
 from quaestor_actors.testing.processes import FakeProcess
 
 FIRST_PORT = 5001

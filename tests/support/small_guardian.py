@@ -17,8 +17,8 @@ import psutil
 from support.waiting import wait_until
 
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.daemon.launcher.configuration_source import Source
 from quaestor_actors.launcher import run_cluster
-from quaestor_actors.system.guardian.configuration_source import Source
 
 DEADLINE_S = 60.0
 

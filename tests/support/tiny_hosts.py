@@ -16,9 +16,9 @@ from thespian.actors import Actor, ActorAddress, ActorSystemConventionUpdate
 
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
 from quaestor_actors.core.hosts.membership import REFUSAL
-from quaestor_actors.system.network import actor_system, settings
-from quaestor_actors.system.network.actor_system import Connection, format_address
-from quaestor_actors.system.network.settings import Interface
+from quaestor_actors.transport import actor_system, settings
+from quaestor_actors.transport.actor_system import Connection, format_address
+from quaestor_actors.transport.settings import Interface
 
 
 class Listener(Actor):

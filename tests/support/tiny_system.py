@@ -9,8 +9,8 @@ from pathlib import Path
 
 from support.tiny_actors import Parent
 
-from quaestor_actors.system.network import actor_system, settings
-from quaestor_actors.system.network.actor_system import format_address
+from quaestor_actors.transport import actor_system, settings
+from quaestor_actors.transport.actor_system import format_address
 
 COOKIE = b"c" * 32
 

@@ -7,9 +7,9 @@ from dataclasses import replace
 from support.simple_tree import SimpleTree
 
 from quaestor_actors.actors.messages.launcher import ChangeJudged, Reload
-from quaestor_actors.core.change.planning import RunningMember, plan_change
-from quaestor_actors.core.operator.change import Change, Verdict
-from quaestor_actors.core.operator.plan import Plan
+from quaestor_actors.core.changes.plan import Plan
+from quaestor_actors.core.changes.planning import RunningMember, plan_change
+from quaestor_actors.core.changes.verdict import Change, Verdict
 from quaestor_actors.core.spec import AgentSpec
 
 

@@ -24,11 +24,11 @@ _CONTEXT.set_forkserver_preload(
     [
         "quaestor_actors.cli.commands.launch",
         "quaestor_actors.cli.commands.registry",
-        "quaestor_actors.cli.asking.registry_store",
+        "quaestor_actors.operations.queries.registry_store",
         "quaestor_actors.cli.verbs",
         "quaestor_actors.config",
         "quaestor_actors.launcher",
-        "quaestor_actors.system.guardian.configuration_source",
+        "quaestor_actors.daemon.launcher.configuration_source",
         # For `warm_start` itself. gRPC must not be in this list, because it reads the environment when it is imported.
         "unittest.mock",
     ]

@@ -16,8 +16,8 @@ from support.processes import is_alive
 from support.tiny_system import COOKIE, TinySystem
 from support.waiting import wait_until
 
-from quaestor_actors.system.network import actor_system, settings
-from quaestor_actors.system.network.actor_system import Connection
+from quaestor_actors.transport import actor_system, settings
+from quaestor_actors.transport.actor_system import Connection
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ import pytest
 
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.system.guardian.admin_record import AdminRecord
+from quaestor_actors.daemon.launcher.admin_record import AdminRecord
 
 pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
 

@@ -12,13 +12,13 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.messages.configuration import ConfigurationReply, ConfigurationRequest, ConfigurationWanted
 from quaestor_actors.actors.messages.launcher import ChangeJudged, ReloadWanted, Step
 from quaestor_actors.config import load_cluster
+from quaestor_actors.core.changes.verdict import Verdict
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator.change import Verdict
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.daemon.launcher.changes import Changes
+from quaestor_actors.daemon.launcher.configuration_source import Source
+from quaestor_actors.daemon.launcher.deploys import DeployOutputs, Deploys
 from quaestor_actors.errors import ConfigError, ConfigFault
-from quaestor_actors.system.guardian.changes import Changes
-from quaestor_actors.system.guardian.configuration_source import Source
-from quaestor_actors.system.guardian.deploys import DeployOutputs, Deploys
 
 FILE, BALANCER_FILE = "quaestor.cluster.config.yml", "quaestor.loadbalancer.config.yml"
 RUNNING = ClusterSpec(name="demo")

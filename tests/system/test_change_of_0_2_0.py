@@ -11,7 +11,7 @@ from system.test_changes import begun, spec
 from quaestor_actors.adapters.records.state_file import StateFile
 from quaestor_actors.core.agent.state import MembersReconfigured
 from quaestor_actors.core.agent.trial import Stage
-from quaestor_actors.core.operator.change import Canary, describe_steps
+from quaestor_actors.core.changes.verdict import Canary, describe_steps
 
 ENTRY = """{"version": 1, "number": 2, "at": 1798282870.49, "by": "ann", "how": "apply",
  "configuration": {"files": {"/srv/c.yml": "2"}, "folder": "/srv", "links": {}, "digest": "2", "secrets_digest": "",

@@ -7,11 +7,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from quaestor_actors.adapters.records import kept_secrets
-from quaestor_actors.core.change.planning import plan_change
+from quaestor_actors.core.changes.planning import plan_change
+from quaestor_actors.core.changes.verdict import Canary, Verdict
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator.change import Canary, Verdict
 from quaestor_actors.core.spec import AgentSpec, ApplyChanges, ClusterSpec, FailedChange
-from quaestor_actors.system.guardian.changes import Changes, Wish
+from quaestor_actors.daemon.launcher.changes import Changes, Wish
 
 ONE = Canary(count=1)
 FAULT = "Worker/1: no model"

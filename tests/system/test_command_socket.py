@@ -20,7 +20,7 @@ import select, sys
 from functools import partial
 from pathlib import Path
 from quaestor_actors.cli.command_server import LoadedCode, serve
-from quaestor_actors.system.guardian.command_door import CommandDoor
+from quaestor_actors.daemon.launcher.command_door import CommandDoor
 
 commands = CommandDoor(Path(sys.argv[1]), partial(serve, code=LoadedCode(), cluster="demo"))
 commands.keep()

@@ -14,12 +14,12 @@ import pytest
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.adapters.records.history import NAME, History
 from quaestor_actors.config import CLUSTER_FILE, load_cluster
-from quaestor_actors.core.change.planning import plan_steps
+from quaestor_actors.core.changes.planning import plan_steps
+from quaestor_actors.core.changes.verdict import Verdict
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator.change import Verdict
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.files import mounts
-from quaestor_actors.system.guardian.changes import Changes, Wish
+from quaestor_actors.daemon.launcher.changes import Changes, Wish
+from quaestor_actors.util import mounts
 
 FAULT = "Web/1: exited with code 1"
 

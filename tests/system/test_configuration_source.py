@@ -12,9 +12,9 @@ import pytest
 from support.ports import free_port
 
 from quaestor_actors.core.spec import BalancerSpec, ClusterSpec, XdsSpec
+from quaestor_actors.daemon.launcher import configuration_source
+from quaestor_actors.daemon.launcher.configuration_source import Source, SourceWatch
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
-from quaestor_actors.system.guardian import configuration_source
-from quaestor_actors.system.guardian.configuration_source import Source, SourceWatch
 
 RUNNING = ClusterSpec(name="demo")
 FAULT = ConfigFault(file="quaestor.cluster.config.yml", line=1, column=1, path="port", message="no such key")

@@ -11,8 +11,8 @@ from thespian.system import timing
 from thespian.system.messages.convention import ConventionRegister
 from thespian.system.transport.TCPTransport import TCPTransport
 
-from quaestor_actors.system.network import convention
-from quaestor_actors.system.network.convention import Convention, capabilities_of
+from quaestor_actors.transport import convention
+from quaestor_actors.transport.convention import Convention, capabilities_of
 
 OWN, PEER = (TCPTransport.getAddressFromString(f"127.0.0.{number}:7071") for number in (1, 2))
 HANDLER = TCPTransport.getAddressFromString("127.0.0.1:9")

@@ -10,7 +10,7 @@ import pytest
 
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.errors import OperationError
-from quaestor_actors.system.network.cookie import load_cookie, load_or_create_cookie
+from quaestor_actors.transport.cookie import load_cookie, load_or_create_cookie
 
 
 def test__first_start__creates_a_lasting_cookie(tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ from quaestor_actors.adapters.connections.cookie_identity import make_identity
 from quaestor_actors.adapters.records.store_access import derive_address
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, HostSpec, StoreSpec
-from quaestor_actors.system.guardian.etcd_access import EtcdAccess
+from quaestor_actors.daemon.launcher.etcd_access import EtcdAccess
 
 pytestmark = needs_root
 

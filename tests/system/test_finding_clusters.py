@@ -12,9 +12,9 @@ from support.waiting import wait_until
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock, SystemRecord
+from quaestor_actors.daemon.launcher.runtime_files import RuntimeFiles
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.system.guardian.runtime_files import RuntimeFiles
-from quaestor_actors.system.network.running_clusters import find_cluster
+from quaestor_actors.transport.running_clusters import find_cluster
 
 RECORD = SystemRecord(admin_port=1, root_address="127.0.0.1:1")
 

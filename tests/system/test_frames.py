@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quaestor_actors.system.network.frames import MAX_FRAME_BYTES, FrameBuffer, MalformedFrameError, to_wire
+from quaestor_actors.transport.frames import MAX_FRAME_BYTES, FrameBuffer, MalformedFrameError, to_wire
 
 
 @given(frame=st.binary(min_size=1, max_size=500), extra=st.binary(max_size=50), cuts=st.lists(st.integers(1, 60)))

@@ -11,8 +11,8 @@ import pytest
 from quaestor_actors.core.environment import COOKIE_VARIABLE
 from quaestor_actors.core.spec import ClusterSpec, HostSpec
 from quaestor_actors.errors import OperationError
-from quaestor_actors.system.network.host_endpoint import HostEndpoint, endpoint_of
-from quaestor_actors.system.network.settings import LOOPBACK, Interface
+from quaestor_actors.transport.host_endpoint import HostEndpoint, endpoint_of
+from quaestor_actors.transport.settings import LOOPBACK, Interface
 
 HOSTS = (
     HostSpec(name="a1", address="10.0.0.1"),

@@ -12,10 +12,10 @@ import pytest
 from support.processes import is_alive
 from support.waiting import wait_until
 
+from quaestor_actors.daemon.launcher.actor_tree import start_tree
+from quaestor_actors.daemon.launcher.admin_record import AdminRecord
 from quaestor_actors.errors import OperationError
-from quaestor_actors.system.guardian.actor_tree import start_tree
-from quaestor_actors.system.guardian.admin_record import AdminRecord
-from quaestor_actors.system.network import actor_system
+from quaestor_actors.transport import actor_system
 
 pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
 

@@ -13,7 +13,7 @@ from quaestor_actors.adapters.members import processes
 from quaestor_actors.adapters.members.processes import WatchedProcess
 from quaestor_actors.core.agent.launch import launch_spec
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ShutdownAction
-from quaestor_actors.system.guardian import leftover_members
+from quaestor_actors.daemon.launcher import leftover_members
 
 ENDED = AgentSpec(agent_type="a b", executable="/bin/sleep", arguments="1000", shutdown_action=ShutdownAction.KILL)
 KEPT = replace(ENDED, agent_type="b", shutdown_action=ShutdownAction.NONE)

@@ -11,10 +11,10 @@ import pytest
 from support.ports import free_port
 
 from quaestor_actors.core.spec import ApiSpec, BalancerSpec, ClusterSpec, DnsSpec, MetricsSpec, XdsSpec
+from quaestor_actors.daemon.launcher.listening_ports import check_ports
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.system.guardian.listening_ports import check_ports
-from quaestor_actors.system.network.host_endpoint import HostEndpoint
-from quaestor_actors.system.network.settings import LOOPBACK, Interface
+from quaestor_actors.transport.host_endpoint import HostEndpoint
+from quaestor_actors.transport.settings import LOOPBACK, Interface
 
 
 @pytest.fixture

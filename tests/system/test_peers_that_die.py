@@ -19,9 +19,9 @@ from support.tiny_system import TinySystem
 from thespian.system import systemBase
 from thespian.system.transport import TransmitIntent, TransmitOnly
 
-from quaestor_actors.system.network import transport
-from quaestor_actors.system.network.actor_system import Connection
-from quaestor_actors.system.network.transport import SealedTCPTransport
+from quaestor_actors.transport import transport
+from quaestor_actors.transport.actor_system import Connection
+from quaestor_actors.transport.transport import SealedTCPTransport
 
 LONG = timedelta(seconds=30)
 """Less than the 35 s after which stock Thespian tries again. Our next attempts come within a second."""

@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 from support.installed_copy import install
 
-from quaestor_actors.cli.asking.restart_due import is_restart_due
-from quaestor_actors.files import running_code
+from quaestor_actors.operations.queries.restart_due import is_restart_due
+from quaestor_actors.util import running_code
 
 PROGRAM = """
 import os, shutil, subprocess, sys
 from pathlib import Path
-from quaestor_actors.files import running_code
+from quaestor_actors.util import running_code
 
 package = Path(running_code.DIRECTORY)
 assert str(package) == sys.argv[1]

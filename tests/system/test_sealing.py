@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quaestor_actors.system.network import sealing
-from quaestor_actors.system.network.sealing import EpochClock, Kind, LateFrameError, RejectedFrameError, Sealer
+from quaestor_actors.transport import sealing
+from quaestor_actors.transport.sealing import EpochClock, Kind, LateFrameError, RejectedFrameError, Sealer
 
 COOKIE = bytes(range(32))
 ME = b"127.0.0.1:1900"

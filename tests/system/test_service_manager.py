@@ -6,7 +6,7 @@ from support.listings import actor, member
 
 from quaestor_actors.actors.messages.launcher import Changed
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
-from quaestor_actors.system.guardian.service_manager import ServiceManager
+from quaestor_actors.daemon.launcher.service_manager import ServiceManager
 
 WORKER = AgentSpec(agent_type="Worker", executable="/bin/worker")
 SPEC = ClusterSpec(name="demo", agents=(WORKER,), balancer=BalancerSpec())

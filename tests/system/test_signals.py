@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from quaestor_actors.system.guardian.signals import SignalPipe
+from quaestor_actors.daemon.launcher.signals import SignalPipe
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from support.waiting import wait_until
 from quaestor_actors.adapters.members import processes
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ShutdownAction
-from quaestor_actors.system.guardian.system_log import MAX_BYTES, SystemLog
+from quaestor_actors.daemon.launcher.system_log import MAX_BYTES, SystemLog
 
 AGENT = AgentSpec(
     agent_type="Worker",

@@ -18,9 +18,9 @@ from support.tiny_system import COOKIE, TinySystem
 from support.waiting import wait_until
 
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.system.network import actor_system, settings, transport, wire
-from quaestor_actors.system.network.actor_system import Connection
-from quaestor_actors.system.network.sealing import EpochClock, Sealer
+from quaestor_actors.transport import actor_system, settings, transport, wire
+from quaestor_actors.transport.actor_system import Connection
+from quaestor_actors.transport.sealing import EpochClock, Sealer
 
 
 def pids_of(tiny_system: TinySystem, connection: Connection) -> Pids:

@@ -22,10 +22,10 @@ from support.tiny_actors import AskCounts, AskPids, Count, Counts, Echo, Pids
 from support.tiny_system import COOKIE, TinySystem
 from support.waiting import wait_until
 
-from quaestor_actors.system.network.actor_system import Connection
-from quaestor_actors.system.network.frames import to_wire
-from quaestor_actors.system.network.sealing import Kind, RejectedFrameError, Sealer
-from quaestor_actors.system.network.transport import MAX_UNFINISHED, SealedTCPTransport
+from quaestor_actors.transport.actor_system import Connection
+from quaestor_actors.transport.frames import to_wire
+from quaestor_actors.transport.sealing import Kind, RejectedFrameError, Sealer
+from quaestor_actors.transport.transport import MAX_UNFINISHED, SealedTCPTransport
 
 GONE = b"127.0.0.1:9"
 

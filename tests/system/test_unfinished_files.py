@@ -18,17 +18,17 @@ from support.waiting import wait_until
 from quaestor_actors.adapters.machine.file_writers import FileWriters
 from quaestor_actors.adapters.records import history, kept_secrets, runtime_directory
 from quaestor_actors.cli import starting
-from quaestor_actors.cli.asking.configuration import Reader, as_launched, read_cluster
 from quaestor_actors.cli.starting import Launch, Start
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE
+from quaestor_actors.core.changes import unfinished_files
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator import unfinished_files
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.daemon.launcher import configuration_source
+from quaestor_actors.daemon.launcher.changes import Changes
+from quaestor_actors.daemon.launcher.configuration_source import Source, SourceWatch
 from quaestor_actors.errors import ConfigError, OperationError
-from quaestor_actors.files import mounts
-from quaestor_actors.system.guardian import configuration_source
-from quaestor_actors.system.guardian.changes import Changes
-from quaestor_actors.system.guardian.configuration_source import Source, SourceWatch
+from quaestor_actors.operations.queries.configuration import Reader, as_launched, read_cluster
+from quaestor_actors.util import mounts
 
 MAIN = """\
 clusterConfig: {name: demo}

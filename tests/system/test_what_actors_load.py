@@ -10,7 +10,7 @@ import pytest
 PROGRAM = """
 import sys
 import quaestor_actors.cli.commands.launch, quaestor_actors.cli.launcher
-from quaestor_actors.actors.root.child_plans import load_actors
+from quaestor_actors.daemon.root.child_plans import load_actors
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
@@ -24,9 +24,9 @@ NEVER = {
     "importlib.metadata",
     "pydantic",
     "yaml",
-    "quaestor_actors.actors.coordinator",
-    "quaestor_actors.actors.hosts",
-    "quaestor_actors.actors.metrics",
+    "quaestor_actors.actors.hosts.coordinator_actor",
+    "quaestor_actors.actors.hosts.hosts_actor",
+    "quaestor_actors.actors.metrics.metrics_actor",
     "quaestor_actors.actors.user_actor",
     "quaestor_actors.adapters.etcd.store",
     "quaestor_actors.core.hosts.coordination",
@@ -46,6 +46,6 @@ def test__launcher__loads_only_what_its_cluster_needs(needs: list[str], expected
         [sys.executable, "-c", PROGRAM, *needs], capture_output=True, text=True, timeout=60, check=True
     )
     loaded = set(ended.stdout.split())
-    assert "quaestor_actors.actors.root.root" in loaded
+    assert "quaestor_actors.daemon.root.root" in loaded
     assert NEVER & loaded == set()
     assert (GRPC | TLS) & loaded == expected

@@ -14,7 +14,7 @@ from quaestor_actors.actors.carrier import CarriedActor, Carrier
 from quaestor_actors.adapters.members.member_groups import MemberGroups
 from quaestor_actors.adapters.members.memory_kills import MemoryKills
 from quaestor_actors.adapters.output.file_watch import FileWatch
-from quaestor_actors.files import paths
+from quaestor_actors.util import paths
 
 LOOK_EVERY_S = 5.0
 LOOKS_BETWEEN_SIZES = 12

@@ -19,7 +19,7 @@ from quaestor_actors.core.job.record import Record, Run, record_in, restore_reco
 from quaestor_actors.core.job.runs import Job, JobRules, Now
 from quaestor_actors.core.member.state import Effect, MemberState
 from quaestor_actors.core.spec import JobSpec
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.util.bounded import UnresponsiveError
 
 RETRY_S = 2.0
 """The pause before the record is read or written again."""

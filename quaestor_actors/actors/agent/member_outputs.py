@@ -22,7 +22,7 @@ from quaestor_actors.core.event import Event, EventKind
 from quaestor_actors.core.member.state import beside, own_name
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.spec import OutputSpec
-from quaestor_actors.files import paths
+from quaestor_actors.util import paths
 
 WAKE_KEY = "outputs"
 LOOK_EVERY_S = 1.0

@@ -19,8 +19,8 @@ from quaestor_actors.core.agent.launch import fingerprints
 from quaestor_actors.core.agent.state import Group, MembersReconfigured
 from quaestor_actors.core.hosts.floating import reconfigured
 from quaestor_actors.core.member.state import Member, MemberRules, own_name
-from quaestor_actors.core.operator.masking import without_values
-from quaestor_actors.core.operator.secret_values import select_secrets
+from quaestor_actors.core.secrets.masking import without_values
+from quaestor_actors.core.secrets.secret_values import select_secrets
 from quaestor_actors.core.spec import AgentSpec
 
 

@@ -55,7 +55,7 @@ class AgentPlan:
     stage: Stage = Stage.REPLACE
     released: frozenset[str] = frozenset()
     failure: str = ""
-    """These three as in `core.change.progress`."""
+    """These three as in `core.changes.progress`."""
     held: str = ""
     """Why members must neither start nor be replaced yet; empty: they may."""
     turn: StepTurn = field(default_factory=StepTurn)

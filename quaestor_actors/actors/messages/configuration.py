@@ -11,7 +11,7 @@ from quaestor_actors.core.crossing import Crossing
 if TYPE_CHECKING:
     from thespian.actors import ActorAddress
 
-    from quaestor_actors.core.operator.plan import Plan
+    from quaestor_actors.core.changes.plan import Plan
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
         MemberView,
         RegistryView,
     )
-    from quaestor_actors.core.operator.change import Canary, Change, Verdict
-    from quaestor_actors.core.operator.plan import Plan
+    from quaestor_actors.core.changes.plan import Plan
+    from quaestor_actors.core.changes.verdict import Canary, Change, Verdict
     from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.actors.messages.supervision import Identity
-from quaestor_actors.core.operator.certificates import CertificateFiles
+from quaestor_actors.core.diagnosis.certificates import CertificateFiles
 from quaestor_actors.core.spec import ReceiverSpec
 
 

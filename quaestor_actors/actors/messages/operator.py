@@ -12,9 +12,9 @@ from quaestor_actors.core.crossing import Crossing
 if TYPE_CHECKING:
     from quaestor_actors.actors.messages.agent import Command
     from quaestor_actors.actors.messages.view import RegistrationView, XdsClientView
-    from quaestor_actors.core.operator.change import Canary
-    from quaestor_actors.core.operator.plan import Plan
-    from quaestor_actors.core.operator.scaling import Unscalable
+    from quaestor_actors.core.changes.plan import Plan
+    from quaestor_actors.core.changes.scaling import Unscalable
+    from quaestor_actors.core.changes.verdict import Canary
     from quaestor_actors.core.spec import ClusterSpec
 
 

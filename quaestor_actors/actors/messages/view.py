@@ -312,7 +312,7 @@ class ConfigurationView(Crossing):
     number: int
     """Its number in the history."""
     result: str
-    """As in `core.operator.history`."""
+    """As in `core.changes.history`."""
     reason: str
     at: float
     """When it came."""

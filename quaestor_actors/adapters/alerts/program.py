@@ -8,11 +8,11 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from quaestor_actors import system_calls
 from quaestor_actors.adapters.alerts.outcome import NotSentError
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.members.launching import for_directory, without_secrets
 from quaestor_actors.core.alerts.message import Message, to_document
+from quaestor_actors.util import system_calls
 
 _IN_ENVIRONMENT = ("id", "action", "kind", "cluster", "host", "summary")
 

@@ -14,18 +14,17 @@ from collections.abc import Mapping
 from dataclasses import asdict
 from typing import NoReturn, TextIO
 
-from quaestor_actors import system_calls
 from quaestor_actors.adapters.alerts.mail import send
 from quaestor_actors.adapters.alerts.outcome import NotSentError, Outcome
 from quaestor_actors.adapters.alerts.program import run
 from quaestor_actors.adapters.alerts.webhook import list_secrets, post
 from quaestor_actors.core.alerts.message import Message
 from quaestor_actors.core.alerts.placeholders import secrets_in
-from quaestor_actors.core.operator.masking import Masker
-from quaestor_actors.core.operator.secret_values import select_credentials
+from quaestor_actors.core.secrets.masking import Masker
+from quaestor_actors.core.secrets.secret_values import select_credentials
 from quaestor_actors.core.spec import ReceiverSpec
-from quaestor_actors.files import bounded
-from quaestor_actors.files.secret_file import REPLACED, describe_failure, read_secret_file
+from quaestor_actors.util import bounded, system_calls
+from quaestor_actors.util.secret_file import REPLACED, describe_failure, read_secret_file
 
 DEADLINE_S = 30.0
 """For one attempt. The process and all that it has started are killed then."""

@@ -19,7 +19,7 @@ from quaestor_actors.adapters.alerts.outcome import NotSentError
 from quaestor_actors.adapters.machine.package_version import package_version
 from quaestor_actors.core.alerts.message import Message, to_document
 from quaestor_actors.core.alerts.placeholders import filled
-from quaestor_actors.core.operator.secret_values import select_credentials
+from quaestor_actors.core.secrets.secret_values import select_credentials
 from quaestor_actors.core.spec import WebhookSpec
 
 TIMEOUT_S = 15.0

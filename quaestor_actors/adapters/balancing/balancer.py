@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, assert_never
 from quaestor_actors.adapters.balancing.frontend import Frontend, FrontendState
 from quaestor_actors.adapters.balancing.hand_outs import HandOutExchange
 from quaestor_actors.adapters.balancing.load_watch import LoadWatch
+from quaestor_actors.adapters.balancing.ranking_plugin import ranking_of
 from quaestor_actors.adapters.balancing.service_polls import Reply, ServicePolls
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.server_connection import Credentials
@@ -35,7 +36,6 @@ from quaestor_actors.adapters.health.grpc_health import (
     HealthTiming,
     HealthWatch,
 )
-from quaestor_actors.adapters.ranking_plugin import ranking_of
 from quaestor_actors.adapters.records.tally import Tally
 from quaestor_actors.core.balancing.ejection import MemberErrors
 from quaestor_actors.core.balancing.live_view import (

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from quaestor_actors.adapters.records.cookie_file import read_cookie
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files import running_code
+from quaestor_actors.util import running_code
 
 if TYPE_CHECKING:
     from cryptography import x509

@@ -11,7 +11,7 @@ import grpc
 from quaestor_actors.adapters.connections.tls import ServerCertificate
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.serving.ports import addresses_of, holder_of, try_to_bind
+from quaestor_actors.util.ports import addresses_of, holder_of, try_to_bind
 
 
 def listen(

@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from contextlib import asynccontextmanager, suppress
 
 from quaestor_actors.adapters.connections.server_connection import brief
-from quaestor_actors.serving.ports import addresses_of
+from quaestor_actors.util.ports import addresses_of
 
 _LOOKUP_S = 0.1
 """How long a lookup may delay a connection to a name that was found before."""

@@ -18,20 +18,20 @@ from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, assert_never
 
-from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine.file_watch import Signature, signature_of
 from quaestor_actors.core.spec import BalancerSpec
 from quaestor_actors.errors import ConfigError, ConfigFault, OperationError
-from quaestor_actors.files.bounded import UnresponsiveError
-from quaestor_actors.files.secret_file import PRIVATE_KEY, UNCHECKED, RefusedFileError, Rules, load_secret
+from quaestor_actors.util import system_calls
+from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.secret_file import PRIVATE_KEY, UNCHECKED, RefusedFileError, Rules, load_secret
 
 if TYPE_CHECKING:
     import grpc
     from cryptography import x509
 
-    from quaestor_actors.files.pem import PemFault
+    from quaestor_actors.util.pem import PemFault
 
-# `files.pem` is imported where files are read: it takes 3 MB, which clusters without TLS do not need. gRPC takes 8 MB,
+# `util.pem` is imported where files are read: it takes 3 MB, which clusters without TLS do not need. gRPC takes 8 MB,
 # which servers of another protocol do not need.
 
 LOOK_INTERVAL_S = 1.0
@@ -344,7 +344,7 @@ def _read_pair(file: str, key_file: str | None) -> tuple[bytes, bytes]:
     Raises:
         _UnusableError: One of them is unusable, or they do not belong together.
     """
-    from quaestor_actors.files.pem import UnusablePemError, identity_of  # noqa: PLC0415
+    from quaestor_actors.util.pem import UnusablePemError, identity_of  # noqa: PLC0415
 
     chain = _read(file, PRIVATE_KEY if key_file is None else UNCHECKED, at=0)
     key = chain if key_file is None else _read(key_file, PRIVATE_KEY, at=1)
@@ -357,7 +357,7 @@ def _read_pair(file: str, key_file: str | None) -> tuple[bytes, bytes]:
 
 
 def _unusable(fault: PemFault, file: str, key_file: str) -> _UnusableError:
-    from quaestor_actors.files.pem import USABLE_KINDS, PemFault  # noqa: PLC0415
+    from quaestor_actors.util.pem import USABLE_KINDS, PemFault  # noqa: PLC0415
 
     match fault:
         case PemFault.NO_CERTIFICATE:
@@ -386,7 +386,7 @@ def _warn_of_time(file: str, leaf: x509.Certificate) -> None:
 
 
 def _read_roots(file: str) -> bytes:
-    from quaestor_actors.files.pem import authorities_of  # noqa: PLC0415
+    from quaestor_actors.util.pem import authorities_of  # noqa: PLC0415
 
     try:
         return authorities_of(_read(file, UNCHECKED, at=2)).pem

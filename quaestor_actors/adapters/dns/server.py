@@ -15,7 +15,7 @@ from quaestor_actors.adapters.dns.answers import Answers, Discovery
 from quaestor_actors.core.location import Registration, join_address
 from quaestor_actors.core.spec import DnsSpec
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.serving.ports import addresses_of, holder_of
+from quaestor_actors.util.ports import addresses_of, holder_of
 
 QUESTIONS_AT_ONCE = 1000
 """The limit of questions by UDP that wait, such as for a dead name service. Further ones are dropped."""

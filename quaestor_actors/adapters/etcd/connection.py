@@ -27,7 +27,7 @@ from quaestor_actors.core.store import (
     StoreUnavailableError,
 )
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files.secret_file import PASSWORD_IN_USE, describe_failure, load_secret
+from quaestor_actors.util.secret_file import PASSWORD_IN_USE, describe_failure, load_secret
 
 KEEPALIVE_S = 6.0
 """The pause between pings of a silent connection. etcd closes one that is pinged every 5 s or more often."""

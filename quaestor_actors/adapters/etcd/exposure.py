@@ -20,7 +20,7 @@ from quaestor_actors.core.etcd.exposure import Url, parse_url
 from quaestor_actors.core.location import ClientTls, is_loopback, join_address
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import StoreError
-from quaestor_actors.serving.ports import addresses_of
+from quaestor_actors.util.ports import addresses_of
 
 TIMEOUT_S = 2.0
 

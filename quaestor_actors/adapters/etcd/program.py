@@ -25,7 +25,7 @@ from quaestor_actors.core.etcd.choice import (
     describe_start,
 )
 from quaestor_actors.core.etcd.faults import Version, numbers
-from quaestor_actors.files.etcd_program import find_etcds_in_path, find_packaged_etcd, version_of
+from quaestor_actors.util.etcd_program import find_etcds_in_path, find_packaged_etcd, version_of
 
 _LAST_START: Final = "last-start.json"
 _SCRIPT_BYTES: Final = 4096

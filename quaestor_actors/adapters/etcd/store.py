@@ -33,9 +33,9 @@ from quaestor_actors.adapters.etcd.connection import (
     store_error,
 )
 from quaestor_actors.adapters.etcd.stubs import etcdrpc, kv_pb2
+from quaestor_actors.core.diagnosis.problems import data_loss_of_etcd, of_etcd
 from quaestor_actors.core.etcd import faults
 from quaestor_actors.core.location import join_address
-from quaestor_actors.core.operator.diagnosis import data_loss_of_etcd, of_etcd
 from quaestor_actors.core.registry import location_key
 from quaestor_actors.core.spec import StoreSpec
 from quaestor_actors.core.store import (

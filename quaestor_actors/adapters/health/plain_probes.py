@@ -29,7 +29,6 @@ from functools import partial
 from typing import Generic, TypeVar
 from urllib.parse import quote
 
-from quaestor_actors import system_calls
 from quaestor_actors.adapters.connections.awake_timeout import AwakeTimeout
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.connections.process_relay import ProcessRelay
@@ -45,9 +44,9 @@ from quaestor_actors.core.placeholders import filled
 from quaestor_actors.core.probe import ProbeKind, ProbeSpec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files import bounded
-from quaestor_actors.files.bounded import UnresponsiveError
-from quaestor_actors.files.folder_names import followed, moved_away
+from quaestor_actors.util import bounded, system_calls
+from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.directory_names import followed, moved_away
 
 CHECKS_AT_ONCE = 32
 """The limit of simultaneous checks. Others wait, and their timeouts start after the wait."""

@@ -7,8 +7,8 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from quaestor_actors.files import bounded, paths
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.bounded import UnresponsiveError
 
 _TRIAL = bytes(4096)
 _UNSUPPORTED = frozenset({errno.EOPNOTSUPP, errno.EISDIR, errno.EINVAL})

@@ -9,8 +9,8 @@ from contextlib import suppress
 from itertools import chain
 from pathlib import Path
 
-from quaestor_actors.files import bounded, paths
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.bounded import UnresponsiveError
 
 Signature = tuple[str, int, int, int, int, int] | None
 """Of a file: its real folder, because a link may lead to the same file in another one; its inode, size and time; and

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from quaestor_actors.adapters.machine import inotify
-from quaestor_actors.files import bounded, mounts, paths
+from quaestor_actors.util import bounded, mounts, paths
 
 _ENDS_OF_WRITING = inotify.CLOSE_WRITE | inotify.DELETE | inotify.MOVED_FROM | inotify.MOVED_TO
 

@@ -9,8 +9,8 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 
-from quaestor_actors.files import bounded
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.util import bounded
+from quaestor_actors.util.bounded import UnresponsiveError
 
 MODIFY, ATTRIB, CLOSE_WRITE, MOVED_FROM, MOVED_TO = 0x2, 0x4, 0x8, 0x40, 0x80
 CREATE, DELETE, DELETE_SELF, MOVE_SELF = 0x100, 0x200, 0x400, 0x800

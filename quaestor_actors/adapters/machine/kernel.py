@@ -15,10 +15,10 @@ import select
 from collections.abc import Callable, Container
 from functools import cache
 
-from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine.parent_process import adopt_orphans
 from quaestor_actors.adapters.machine.timer import Timer
 from quaestor_actors.errors import OperationError
+from quaestor_actors.util import system_calls
 
 OLDEST_LINUX = "5.4"
 """The first with waitid(2) for a pidfd. The calls count, not the number: distributions bring them to older kernels."""

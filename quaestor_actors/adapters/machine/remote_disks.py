@@ -12,9 +12,8 @@ import sys
 import threading
 from pathlib import Path
 
-from quaestor_actors import system_calls
-from quaestor_actors.files import mounts
-from quaestor_actors.files.bounded import PATIENCE_S, UnresponsiveError
+from quaestor_actors.util import mounts, system_calls
+from quaestor_actors.util.bounded import PATIENCE_S, UnresponsiveError
 
 _PROGRAM = "import os, sys; print(flush=True); os.statvfs(sys.argv[1])"
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import pwd
 
-from quaestor_actors.files import bounded, paths
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.bounded import UnresponsiveError
 
 
 def user_name() -> str:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from dataclasses import dataclass
 
-from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.util import system_calls
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

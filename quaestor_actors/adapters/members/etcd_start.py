@@ -1,4 +1,4 @@
-"""The command that starts an etcd with derived arguments. It leads through `adapters.etcd_with_others`."""
+"""The command that starts an etcd with derived arguments. It leads through `adapters.keeper.etcd_starter`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping, MutableMapping, Sequence
 from typing import Final, NamedTuple
 
-from quaestor_actors.files import running_code
+from quaestor_actors.util import running_code
 
 _VARIABLE: Final = "QUAESTOR_ETCD_START"
 

@@ -2,7 +2,7 @@
 
 Most members are started by posix_spawn(3), in a third of a millisecond. A folder, a umask, a user or limits of
 their own need a real fork, which takes some milliseconds. No step waits long for a user's path or name: see
-`files.bounded`.
+`util.bounded`.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ from quaestor_actors.core.member.telemetry import named_variables, without_names
 from quaestor_actors.core.placeholders import filled
 from quaestor_actors.core.spec import KEY_VALUE_STORE, UNLIMITED
 from quaestor_actors.errors import SpawnError
-from quaestor_actors.files import bounded, paths
-from quaestor_actors.files.bounded import UnresponsiveError
-from quaestor_actors.files.folder_names import followed, moved_away, replaced_current_folder
-from quaestor_actors.files.mounts import is_on_root_disk
+from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.directory_names import followed, moved_away, replaced_current_folder
+from quaestor_actors.util.mounts import is_on_root_disk
 
 _NOT_INHERITED = frozenset({STORE_PASSWORD_VARIABLE, MEMBER_VARIABLE})
 _STDERR = 2

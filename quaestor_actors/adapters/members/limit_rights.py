@@ -15,11 +15,11 @@ import psutil
 from quaestor_actors.adapters.machine import control_groups, systemd
 from quaestor_actors.adapters.members import marks
 from quaestor_actors.adapters.members.member_groups import MemberGroups
+from quaestor_actors.core.diagnosis import limit_rights
+from quaestor_actors.core.diagnosis.limit_rights import Rights, Unenforced, Unit, unit_of
 from quaestor_actors.core.hosts.selector import by_number, named
 from quaestor_actors.core.member.limits import LAUNCHER_GROUP, Controller
 from quaestor_actors.core.member.marks import agent_and_member
-from quaestor_actors.core.operator import limit_rights
-from quaestor_actors.core.operator.limit_rights import Rights, Unenforced, Unit, unit_of
 from quaestor_actors.core.spec import ClusterSpec
 
 ASK_SYSTEMD_S = 5.0

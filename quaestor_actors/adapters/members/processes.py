@@ -16,7 +16,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine import proc_stat, watched_process
 from quaestor_actors.adapters.machine.open_sockets import open_sockets
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
@@ -26,6 +25,7 @@ from quaestor_actors.adapters.members.launching import start_process
 from quaestor_actors.core.agent.launch import LaunchSpec
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.core.tree.hang_detection import ProcessActivity
+from quaestor_actors.util import system_calls
 
 MEMBER_VARIABLE = marks.MEMBER_VARIABLE
 find_marked = marks.find_marked

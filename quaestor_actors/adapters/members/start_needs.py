@@ -15,9 +15,8 @@ from quaestor_actors.adapters.members.launching import account_of, check_paths, 
 from quaestor_actors.core.agent.launch import LaunchSpec, launch_spec
 from quaestor_actors.core.spec import AgentSpec
 from quaestor_actors.errors import SpawnError
-from quaestor_actors.files import paths
-from quaestor_actors.files.bounded import UnresponsiveError
-from quaestor_actors.serving import ports
+from quaestor_actors.util import paths, ports
+from quaestor_actors.util.bounded import UnresponsiveError
 
 
 def located(spec: AgentSpec) -> AgentSpec:

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from quaestor_actors.adapters.output.file_watch import FileWatch
-from quaestor_actors.files import bounded
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.util import bounded
+from quaestor_actors.util.bounded import UnresponsiveError
 
 POLL_S = 0.25
 """How often a reader looks at a file that cannot be watched: it is missing, or the user has no watch left."""

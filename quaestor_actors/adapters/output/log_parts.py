@@ -13,7 +13,7 @@ from typing import BinaryIO
 from quaestor_actors.adapters.output.line_times import LineTimes, times_of
 from quaestor_actors.adapters.output.rotation import numbered
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files import paths
+from quaestor_actors.util import paths
 
 _BLOCK_BYTES = 65536
 """A command may read the logs of a thousand members at the same time."""

@@ -15,7 +15,7 @@ from quaestor_actors.adapters.output.log_parts import WantedLines, inode_of, lin
 from quaestor_actors.adapters.output.rotation import numbered
 from quaestor_actors.core.crossing import Crossing
 from quaestor_actors.core.member.last_error import error_in
-from quaestor_actors.files import bounded, paths
+from quaestor_actors.util import bounded, paths
 
 TimedLine = tuple[float | None, bytes]
 """When a line was written, in seconds since the epoch, or None if that is not known; and the line."""

@@ -17,14 +17,13 @@ import threading
 from dataclasses import dataclass
 from pathlib import Path
 
-from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
 from quaestor_actors.adapters.output import rotation
 from quaestor_actors.adapters.output.rotation import LogRotationError
 from quaestor_actors.adapters.output.write_times import WriteTimes
 from quaestor_actors.core.process_id import ProcessId
-from quaestor_actors.files import bounded, mounts
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.util import bounded, mounts, system_calls
+from quaestor_actors.util.bounded import UnresponsiveError
 
 _OUTPUTS = (1, 2)
 _QUIET_CHECKS = 10

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TextIO, cast
 
-from quaestor_actors.files import bounded
+from quaestor_actors.util import bounded
 
 MOST_WAITING = 10_000
 """The number of texts that wait while nothing can be written. Older ones are dropped."""

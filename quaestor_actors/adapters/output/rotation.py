@@ -11,8 +11,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from quaestor_actors.errors import QuaestorError
-from quaestor_actors.files import paths
-from quaestor_actors.files.bounded import NO_ANSWER
+from quaestor_actors.util import paths
+from quaestor_actors.util.bounded import NO_ANSWER
 
 PRIVATE = 0o600
 WRITE = os.O_WRONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC

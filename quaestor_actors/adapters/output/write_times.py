@@ -22,8 +22,8 @@ from pathlib import Path
 
 from quaestor_actors.adapters.machine.boot_clock import boot_clock, boot_id
 from quaestor_actors.adapters.output.rotation import PRIVATE, WRITE, numbered
-from quaestor_actors.files import bounded, paths
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.bounded import UnresponsiveError
 
 LONGEST_PAUSE_S = 10.0
 """A supervisor looks at each log more often. If none has looked for so long, only the last line has a time."""

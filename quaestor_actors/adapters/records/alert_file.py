@@ -14,7 +14,7 @@ from quaestor_actors.core.alerts.incidents import Incident
 from quaestor_actors.core.alerts.message import Message
 from quaestor_actors.core.spec import IncidentKind
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files import bounded, paths
+from quaestor_actors.util import bounded, paths
 
 NAME = "alerts.json"
 """In the cluster's log directory."""

@@ -13,9 +13,9 @@ from collections.abc import Container, Iterable, Iterator, Mapping
 from enum import StrEnum
 from pathlib import Path
 
-from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine.proc_stat import start_ticks
 from quaestor_actors.core.process_id import ProcessId
+from quaestor_actors.util import system_calls
 
 _LOCKS = Path("/proc/locks")
 _LOST_LOCK = "/launcher.lock (deleted)"

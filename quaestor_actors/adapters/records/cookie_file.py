@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files.secret_file import COOKIE, RefusedFileError, load_secret
+from quaestor_actors.util.secret_file import COOKIE, RefusedFileError, load_secret
 
 COOKIE_BYTES = 32
 

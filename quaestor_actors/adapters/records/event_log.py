@@ -24,7 +24,7 @@ from typing import BinaryIO
 from quaestor_actors.adapters.machine.boot_clock import boot_clock, boot_id
 from quaestor_actors.core.event import Event, from_document, to_document
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files import paths
+from quaestor_actors.util import paths
 
 MAX_BYTES = 1_000_000
 _LONGEST_EVENT = 16_384

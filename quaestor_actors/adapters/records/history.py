@@ -15,12 +15,12 @@ from pathlib import Path
 from typing import Any
 
 from quaestor_actors.adapters.records.runtime_directory import make_private, write_atomically
+from quaestor_actors.core.changes.history import Entry, Past, Result
+from quaestor_actors.core.changes.verdict import Canary, ChangeStep, StepKind
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator.change import Canary, ChangeStep, StepKind
-from quaestor_actors.core.operator.history import Entry, Past, Result
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files import bounded, paths
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.bounded import UnresponsiveError
 
 NAME = "history"
 """The folder in the cluster's log directory."""

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
 from quaestor_actors.core.job.record import Record, record_in, text_of
-from quaestor_actors.files import bounded, paths
+from quaestor_actors.util import bounded, paths
 
 
 class JobFile:

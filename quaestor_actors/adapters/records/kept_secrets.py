@@ -20,7 +20,7 @@ from typing import Any
 from quaestor_actors.adapters.records.runtime_directory import home_of, make_private, write_atomically
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files import bounded, mounts, paths
+from quaestor_actors.util import bounded, mounts, paths
 
 NAME = "secrets"
 """The folder in the cluster's runtime directory."""

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.files import bounded, paths
-from quaestor_actors.files.folder_names import stable_name
+from quaestor_actors.util import bounded, paths
+from quaestor_actors.util.directory_names import stable_name
 
 BALANCER_ALONE = re.compile(r"loadbalancer-[0-9]+")
 """The names of clusters that `quaestor load-balancer` runs."""

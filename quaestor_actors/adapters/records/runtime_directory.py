@@ -27,7 +27,7 @@ from quaestor_actors.adapters.records import cluster_marks
 from quaestor_actors.adapters.records.cluster_marks import ProcessMark, Role
 from quaestor_actors.core.process_id import ProcessId
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.files.running_code import Installation
+from quaestor_actors.util.running_code import Installation
 
 LOCK_NAME = "launcher.lock"
 SYSTEM_NAME = "system.json"

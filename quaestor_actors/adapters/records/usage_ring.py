@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from quaestor_actors.adapters.records.runtime_directory import write_atomically
-from quaestor_actors.files import bounded, paths
+from quaestor_actors.util import bounded, paths
 
 FOLDER = "usage"
 """In the cluster's log directory."""

@@ -7,11 +7,11 @@ import socket
 
 import click
 
-from quaestor_actors.cli.asking.hosts import fetch_here_in, running_cluster
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.core.operator.api_access import own_token
+from quaestor_actors.core.access.api_access import own_token
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.system.network.running_clusters import cookie_of, record_of
+from quaestor_actors.operations.queries.hosts import fetch_here_in, running_cluster
+from quaestor_actors.transport.running_clusters import cookie_of, record_of
 
 
 @click.command()

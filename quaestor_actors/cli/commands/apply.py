@@ -12,16 +12,22 @@ from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.adapters.machine.user_name import user_name
 from quaestor_actors.adapters.records import kept_secrets, runtime_directory
 from quaestor_actors.adapters.records.launchers import BALANCER_ALONE
-from quaestor_actors.cli.acting.rounds import RefusedError, Round, begin
-from quaestor_actors.cli.asking.configuration import Reader, Reading, as_launched, read_cluster, read_load_balancer
-from quaestor_actors.cli.asking.hosts import fetch_here_in, running_cluster
 from quaestor_actors.cli.commands.control import wait_options
 from quaestor_actors.cli.commands.host_by_host import Options, carry_out
 from quaestor_actors.cli.options import carry_option, cluster_option, hosts_option
+from quaestor_actors.core.changes.verdict import Canary, typed_canary
 from quaestor_actors.core.configuration import Configuration
-from quaestor_actors.core.operator.change import Canary, typed_canary
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
-from quaestor_actors.system.network.running_clusters import launch_command
+from quaestor_actors.operations.actions.rounds import RefusedError, Round, begin
+from quaestor_actors.operations.queries.configuration import (
+    Reader,
+    Reading,
+    as_launched,
+    read_cluster,
+    read_load_balancer,
+)
+from quaestor_actors.operations.queries.hosts import fetch_here_in, running_cluster
+from quaestor_actors.transport.running_clusters import launch_command
 
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation. Required without a terminal.")
 

@@ -10,20 +10,20 @@ import click
 
 from quaestor_actors.adapters.machine.interruption import treat_sigterm_as_ctrl_c
 from quaestor_actors.adapters.records.backup_file import read_backup, write_backup
-from quaestor_actors.cli.acting.restoring import INCOMPLETE, await_cluster, carry_out, open_target, plan_restore
-from quaestor_actors.cli.asking.backup import collect_backup
-from quaestor_actors.cli.asking.hosts import running_cluster
-from quaestor_actors.cli.asking.names import group_names
 from quaestor_actors.cli.commands.apply import yes_option
 from quaestor_actors.cli.commands.host_by_host import confirm
-from quaestor_actors.cli.drawing.backup import RestorePlan, describe_backup, list_changes
-from quaestor_actors.cli.exit_codes import ExitCode
-from quaestor_actors.cli.goals.following import TIMEOUT_S
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.cli.remarks import remark
+from quaestor_actors.cli.shell_completion import group_names
+from quaestor_actors.cli.terminal.following import TIMEOUT_S
 from quaestor_actors.core.backup.contents import Backup, select_group
 from quaestor_actors.core.backup.file_format import UnusableBackupError
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
+from quaestor_actors.operations.actions.restoring import INCOMPLETE, await_cluster, carry_out, open_target, plan_restore
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.queries.backup import collect_backup
+from quaestor_actors.operations.queries.hosts import running_cluster
+from quaestor_actors.operations.remarks import remark
+from quaestor_actors.operations.views.backup import RestorePlan, describe_backup, list_changes
 
 CLOCK_ERROR_S = 60.0
 """The clocks of two machines may differ so much without a warning."""

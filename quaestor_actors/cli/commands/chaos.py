@@ -15,11 +15,11 @@ from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
 from quaestor_actors.actors.messages.view import TreeView
 from quaestor_actors.chaos.plan import ALL_FAULTS, Fault, steps
 from quaestor_actors.chaos.report import RunVerdict
-from quaestor_actors.cli.asking.hosts import ask_root
-from quaestor_actors.cli.drawing.text import SECONDS_PER_MINUTE
-from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.options import config_option
 from quaestor_actors.errors import OperationError
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.queries.hosts import ask_root
+from quaestor_actors.operations.views.text import SECONDS_PER_MINUTE
 
 LARGEST_SEED = 2**31
 

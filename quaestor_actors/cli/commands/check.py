@@ -8,8 +8,8 @@ from pathlib import Path
 import click
 
 from quaestor_actors.adapters.machine.kernel import require_system_calls
-from quaestor_actors.cli.asking.configuration import Reader, as_launched, read_leading
 from quaestor_actors.cli.options import config_option, host_option
+from quaestor_actors.operations.queries.configuration import Reader, as_launched, read_leading
 
 
 @click.command

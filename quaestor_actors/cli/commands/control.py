@@ -9,16 +9,16 @@ from typing import Any
 import click
 
 from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.cli.acting.members import command_members
-from quaestor_actors.cli.asking.hosts import running_cluster
-from quaestor_actors.cli.asking.names import selector_names
-from quaestor_actors.cli.drawing.text import printable, words
-from quaestor_actors.cli.exit_codes import ExitCode
-from quaestor_actors.cli.goals.following import TIMEOUT_S, follow
-from quaestor_actors.cli.goals.goals import GoalState
-from quaestor_actors.cli.goals.outcome import Change
 from quaestor_actors.cli.options import Seconds, cluster_option
+from quaestor_actors.cli.shell_completion import selector_names
+from quaestor_actors.cli.terminal.following import TIMEOUT_S, follow
 from quaestor_actors.errors import ConflictError, NotRunningError
+from quaestor_actors.operations.actions.members import command_members
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.queries.hosts import running_cluster
+from quaestor_actors.operations.views.text import printable, words
+from quaestor_actors.operations.waiting.goals import GoalState
+from quaestor_actors.operations.waiting.outcome import Change
 
 selectors_argument = click.argument(
     "selectors", nargs=-1, required=True, metavar="SELECTOR...", shell_complete=selector_names

@@ -16,20 +16,19 @@ from typing import TextIO
 
 import click
 
-from quaestor_actors import system_calls
 from quaestor_actors.adapters.machine import remote_disks
 from quaestor_actors.adapters.output import rotation
 from quaestor_actors.adapters.output.output_file import move_output, open_in_memory
 from quaestor_actors.adapters.output.own_output import without_blocking
 from quaestor_actors.adapters.records import runtime_directory
 from quaestor_actors.adapters.records.runtime_directory import LauncherLock
-from quaestor_actors.cli.exit_codes import ExitCode
-from quaestor_actors.core.operator import readiness
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.tree import readiness
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.files import mounts
-from quaestor_actors.files.bounded import UnresponsiveError
-from quaestor_actors.system.network.running_clusters import command_for
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.transport.running_clusters import command_for
+from quaestor_actors.util import mounts, system_calls
+from quaestor_actors.util.bounded import UnresponsiveError
 
 LOG_NAME = "launcher.log"
 LONGEST_LOG = 10_000_000
@@ -175,10 +174,10 @@ def _await_readable(descriptors: list[int], cluster: str, patience_s: float) -> 
     if ready := select.select(descriptors, [], [], QUIET_S)[0]:
         return ready
     # The launcher has been forked by now, so it does not get these modules.
-    from quaestor_actors.cli.asking.hosts import fetch_here_in, hosts_of
-    from quaestor_actors.cli.goals.following import progress_on_stderr
-    from quaestor_actors.cli.goals.goals import Blocker, WantedState, blocker_line
-    from quaestor_actors.cli.goals.waiting import look_at
+    from quaestor_actors.cli.terminal.following import progress_on_stderr
+    from quaestor_actors.operations.queries.hosts import fetch_here_in, hosts_of
+    from quaestor_actors.operations.waiting.goals import Blocker, WantedState, blocker_line
+    from quaestor_actors.operations.waiting.waiting import look_at
 
     progress = progress_on_stderr()
     try:

@@ -7,15 +7,16 @@ from dataclasses import dataclass, replace
 
 import click
 
-from quaestor_actors.cli.advice import quaestor
-from quaestor_actors.cli.asking.names import service_names
-from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION, Column, ShownList, Tier
-from quaestor_actors.cli.drawing.output import Output, output_options
-from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.cli.server_options import Access, address_of, server_options
+from quaestor_actors.cli.server_options import address_of, server_options
+from quaestor_actors.cli.shell_completion import service_names
+from quaestor_actors.cli.terminal.output_options import Output, output_options
 from quaestor_actors.core.location import join_address
 from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.operations.advice import quaestor
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.queries.server_access import Access
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, ShownList, Tier
 
 GRPC_SERVICE = "Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc"
 
@@ -184,9 +185,9 @@ def discover(
 def _of_running_cluster(name: str | None) -> tuple[str, Mapping[Place, bool]]:
     """Return the address of a running cluster's balancer, and for each location whether it uses TLS."""
     # Not needed with --address.
-    from quaestor_actors.cli.asking.hosts import fetch_here_in, running_cluster
-    from quaestor_actors.cli.asking.registry import ask_contents
-    from quaestor_actors.system.network.running_clusters import balancer_beside
+    from quaestor_actors.operations.queries.hosts import fetch_here_in, running_cluster
+    from quaestor_actors.operations.queries.registry import ask_contents
+    from quaestor_actors.transport.running_clusters import balancer_beside
 
     try:
         directory = running_cluster(name)
@@ -215,7 +216,7 @@ def ask_balancer(
         # After the channel, which sets gRPC's environment variables.
         import grpc
 
-        from quaestor_actors.cli.asking.grpc_failure import failure
+        from quaestor_actors.operations.queries.grpc_failure import failure
         from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest
         from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 

@@ -13,13 +13,13 @@ import click
 
 from quaestor_actors.adapters.machine import kernel
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.cli.asking.configuration import Reader, Reading, as_launched, read_leading
-from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION, Colour, Column, Piece, ShownList
-from quaestor_actors.cli.drawing.output import Output, output_options_of_constants
-from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.options import config_option, host_option
-from quaestor_actors.core.operator.diagnosis import Finding, Severity
+from quaestor_actors.cli.terminal.output_options import Output, output_options_of_constants
+from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.errors import ConfigError
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.queries.configuration import Reader, Reading, as_launched, read_leading
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, Piece, ShownList
 
 _MISSING = "not found in"
 """A part of the error if there is no configuration."""
@@ -60,10 +60,10 @@ def _look(directory: Path | None, host: str | None) -> ShownList[Finding]:
         )
         return doctor_listing([found], notes=("nothing else was checked",))
     reading, fault = _read(directory, host)
-    from quaestor_actors.cli.findings.clusters import of_clusters
-    from quaestor_actors.cli.findings.etcd_program import check_etcd_programs
-    from quaestor_actors.cli.findings.installation import of_installation, of_running_code
-    from quaestor_actors.cli.findings.peers import of_peers
+    from quaestor_actors.cli.doctor.clusters import of_clusters
+    from quaestor_actors.cli.doctor.etcd_program import check_etcd_programs
+    from quaestor_actors.cli.doctor.installation import of_installation, of_running_code
+    from quaestor_actors.cli.doctor.peers import of_peers
 
     base = runtime_directory.base_directory(os.environ)
     # Clusters of a login, and those that cron or `su` have started, are in different folders.
@@ -78,7 +78,7 @@ def _look(directory: Path | None, host: str | None) -> ShownList[Finding]:
     elif reading is None:
         notes = ("no configuration found, so ports, secrets, etcd and limits were not checked: use -c DIR",)
     else:
-        from quaestor_actors.cli.findings.configuration import of_configuration
+        from quaestor_actors.cli.doctor.configuration import of_configuration
 
         findings += of_configuration(reading.spec, base)
     programs = list(check_etcd_programs(None if reading is None else reading.spec))

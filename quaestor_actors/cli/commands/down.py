@@ -13,18 +13,18 @@ from pathlib import Path
 import click
 
 from quaestor_actors.adapters.records import runtime_directory
-from quaestor_actors.cli.asking.hosts import fetch_every_host, own_host
-from quaestor_actors.cli.drawing.progress import Progress
-from quaestor_actors.cli.exit_codes import ExitCode
-from quaestor_actors.cli.goals.ending import EndOfCluster
-from quaestor_actors.cli.goals.following import progress_on_stderr
 from quaestor_actors.cli.options import Seconds, cluster_option
+from quaestor_actors.cli.terminal.following import progress_on_stderr
+from quaestor_actors.cli.terminal.progress_line import Progress
+from quaestor_actors.core.diagnosis.problems import run_on
 from quaestor_actors.core.hosts.near_names import listed
-from quaestor_actors.core.operator.diagnosis import run_on
+from quaestor_actors.daemon.launcher.leftover_members import end_left_members, ending_with_cluster
+from quaestor_actors.daemon.launcher.service_unit import start_command
 from quaestor_actors.errors import NotRunningError, OperationError
-from quaestor_actors.system.guardian.leftover_members import end_left_members, ending_with_cluster
-from quaestor_actors.system.guardian.service_unit import start_command
-from quaestor_actors.system.network.running_clusters import find_living, left_in_folders
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.queries.hosts import fetch_every_host, own_host
+from quaestor_actors.operations.waiting.ending import EndOfCluster
+from quaestor_actors.transport.running_clusters import find_living, left_in_folders
 
 QUIET_S = 1.0
 """Most clusters end within this time, so there is nothing to report."""

@@ -10,18 +10,19 @@ from typing import NoReturn
 
 import click
 
-from quaestor_actors.cli.asking.events_of_hosts import EVENTS, EventsOfHosts
-from quaestor_actors.cli.asking.group_events import GroupEvents
-from quaestor_actors.cli.asking.host_records import HostRecords
-from quaestor_actors.cli.asking.names import subject_names
-from quaestor_actors.cli.asking.records import choice_among, log_directory_of, records_of
-from quaestor_actors.cli.drawing.events import HostEvent, event_line, host_events_listing
-from quaestor_actors.cli.drawing.listing import Form, ShownList, drawn_line, rendered
-from quaestor_actors.cli.drawing.output import Output, output_options_of_constants
-from quaestor_actors.cli.options import Period, cluster_option, period_options
-from quaestor_actors.cli.remarks import remark
+from quaestor_actors.cli.options import cluster_option, period_options
+from quaestor_actors.cli.shell_completion import subject_names
+from quaestor_actors.cli.terminal.output_options import Output, output_options_of_constants
 from quaestor_actors.core.event import Event
 from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.operations.periods import Period
+from quaestor_actors.operations.queries.events_of_hosts import EVENTS, EventsOfHosts
+from quaestor_actors.operations.queries.group_events import GroupEvents
+from quaestor_actors.operations.queries.host_records import HostRecords
+from quaestor_actors.operations.queries.records import choice_among, log_directory_of, records_of
+from quaestor_actors.operations.remarks import remark
+from quaestor_actors.operations.views.events import HostEvent, event_line, host_events_listing
+from quaestor_actors.operations.views.listing import Form, ShownList, drawn_line, rendered
 
 
 @click.command()

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import click
 
-from quaestor_actors.cli.asking.hosts import running_cluster
-from quaestor_actors.cli.asking.loads import fetch_with_loads
-from quaestor_actors.cli.asking.names import subject_names
-from quaestor_actors.cli.drawing.listing import Form, ShownList
-from quaestor_actors.cli.drawing.output import Output, output_options
-from quaestor_actors.cli.drawing.status import troubles
-from quaestor_actors.cli.lists.explain import Width, explain_list, group_list
 from quaestor_actors.cli.options import cluster_option
+from quaestor_actors.cli.shell_completion import subject_names
+from quaestor_actors.cli.terminal.output_options import Output, output_options
 from quaestor_actors.core.event import Event
 from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.operations.queries.hosts import running_cluster
+from quaestor_actors.operations.queries.loads import fetch_with_loads
+from quaestor_actors.operations.reports.explain import Width, explain_list, group_list
+from quaestor_actors.operations.views.listing import Form, ShownList
+from quaestor_actors.operations.views.status import troubles
 
 
 @click.command()

@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION, Column, ShownList, Tier, colour_of_state
-from quaestor_actors.cli.drawing.output import Output, output_options
-from quaestor_actors.cli.exit_codes import ExitCode
-from quaestor_actors.cli.server_options import Access, address_of, server_options
+from quaestor_actors.cli.server_options import address_of, server_options
+from quaestor_actors.cli.terminal.output_options import Output, output_options
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.queries.server_access import Access
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, ShownList, Tier, colour_of_state
 
 if TYPE_CHECKING:
     import grpc
@@ -102,7 +103,7 @@ def check(address: str, service: str, access: Access) -> HealthAnswer:
 def _without_status(error: grpc.RpcError, *, address: str, service: str, access: Access) -> HealthAnswer:
     import grpc
 
-    from quaestor_actors.cli.asking.grpc_failure import failure
+    from quaestor_actors.operations.queries.grpc_failure import failure
 
     match error.code():
         case grpc.StatusCode.NOT_FOUND:

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import click
 
-from quaestor_actors.cli.asking.history import changed_since, entry_of, history_of
-from quaestor_actors.cli.asking.records import choice_among
-from quaestor_actors.cli.drawing.history import HistoryRow, entry_listing, history_listing
-from quaestor_actors.cli.drawing.listing import ShownList
-from quaestor_actors.cli.drawing.output import Output, output_options
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.core.operator.history import Entry, Past
+from quaestor_actors.cli.terminal.output_options import Output, output_options
+from quaestor_actors.core.changes.history import Entry, Past
+from quaestor_actors.operations.queries.history import changed_since, entry_of, history_of
+from quaestor_actors.operations.queries.records import choice_among
+from quaestor_actors.operations.views.history import HistoryRow, entry_listing, history_listing
+from quaestor_actors.operations.views.listing import ShownList
 
 
 @click.command()

@@ -9,18 +9,18 @@ from dataclasses import dataclass
 
 import click
 
-from quaestor_actors.cli.acting.rounds import OutdatedPlanError, Round, change_host, check_digest, plans_of
-from quaestor_actors.cli.advice import quaestor
-from quaestor_actors.cli.asking.hosts import THIS_HOST, fetch_here_in
 from quaestor_actors.cli.commands.scale import print_change
-from quaestor_actors.cli.drawing.changes import change_lines
-from quaestor_actors.cli.drawing.plan import list_steps, located, unchanged, under_way
-from quaestor_actors.cli.exit_codes import ExitCode
-from quaestor_actors.cli.goals.following import follow
-from quaestor_actors.cli.goals.outcome import Change
-from quaestor_actors.core.operator.confirmation import is_same_configuration
-from quaestor_actors.core.operator.plan import Plan, summed_up
+from quaestor_actors.cli.terminal.following import follow
+from quaestor_actors.core.changes.confirmation import is_same_configuration
+from quaestor_actors.core.changes.plan import Plan, summed_up
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
+from quaestor_actors.operations.actions.rounds import OutdatedPlanError, Round, change_host, check_digest, plans_of
+from quaestor_actors.operations.advice import quaestor
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.queries.hosts import THIS_HOST, fetch_here_in
+from quaestor_actors.operations.views.changes import change_lines
+from quaestor_actors.operations.views.plan import list_steps, located, unchanged, under_way
+from quaestor_actors.operations.waiting.outcome import Change
 
 TIMEOUT_S = 300.0
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from quaestor_actors.cli.asking.hosts import running_cluster
-from quaestor_actors.cli.drawing.output import Output, output_options
-from quaestor_actors.cli.lists.hosts import hosts_list
 from quaestor_actors.cli.options import cluster_option
+from quaestor_actors.cli.terminal.output_options import Output, output_options
+from quaestor_actors.operations.queries.hosts import running_cluster
+from quaestor_actors.operations.reports.hosts import hosts_list
 
 
 @click.command()

@@ -15,14 +15,14 @@ from typing import Any
 
 import click
 
-from quaestor_actors.cli.drawing.starter import Starter, starter_text
 from quaestor_actors.cli.new_configuration import directory_option, force_option, new_file_in, option_for
 from quaestor_actors.core.agent.known_programs import recognise_command
-from quaestor_actors.core.operator.scaling import MOST_MEMBERS
+from quaestor_actors.core.changes.scaling import MOST_MEMBERS
 from quaestor_actors.core.placeholders import PORT
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, WORKER
 from quaestor_actors.errors import OperationError
-from quaestor_actors.files.folder_names import current_folder
+from quaestor_actors.operations.views.starter import Starter, starter_text
+from quaestor_actors.util.directory_names import current_folder
 
 EXAMPLE = f"quaestor init --service Greeter -- python server.py {PORT}"
 

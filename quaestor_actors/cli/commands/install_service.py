@@ -20,15 +20,15 @@ import click
 
 from quaestor_actors.adapters.members.limit_rights import rights_of
 from quaestor_actors.adapters.records.runtime_directory import base_directory, home_of, make_folders
-from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.options import config_option
 from quaestor_actors.config import CLUSTER_FILE, find_leading_file, load_balancer, load_cluster
 from quaestor_actors.config.loaded import LoadedCluster
-from quaestor_actors.core.operator.limit_rights import DELEGATE, obstacle_of_machine, unenforced, wanted_limits
-from quaestor_actors.core.operator.readiness import TREE_START_S, ended_within_s, ready_within_s, stopped_within_s
+from quaestor_actors.core.diagnosis.limit_rights import DELEGATE, obstacle_of_machine, unenforced, wanted_limits
 from quaestor_actors.core.spec import ClusterSpec, ShutdownAction
+from quaestor_actors.core.tree.readiness import TREE_START_S, ended_within_s, ready_within_s, stopped_within_s
 from quaestor_actors.errors import ConflictError, OperationError
-from quaestor_actors.files.folder_names import current_folder
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.util.directory_names import current_folder
 
 COMMAND = "quaestor"
 SYSTEM_UNITS = Path("/etc/systemd/system")

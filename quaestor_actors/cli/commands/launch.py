@@ -18,15 +18,10 @@ import click
 from quaestor_actors.adapters.machine import systemd
 from quaestor_actors.adapters.machine.kernel import require_system_calls
 from quaestor_actors.adapters.output.own_output import without_blocking
-from quaestor_actors.cli.asking.configuration import Reader, Reading, read_cluster, read_load_balancer
-from quaestor_actors.cli.exit_codes import exit_code
 from quaestor_actors.cli.options import config_option, host_option
 from quaestor_actors.core.configuration import Configuration
 from quaestor_actors.core.spec import ClusterSpec
-from quaestor_actors.errors import QuaestorError
-from quaestor_actors.files import bounded, paths, running_code
-from quaestor_actors.files.folder_names import current_folder, followed, remember_current_folder, stable_name
-from quaestor_actors.system.guardian.console import (
+from quaestor_actors.daemon.launcher.console import (
     LOG_FORMAT_VARIABLE,
     LOGGER,
     Console,
@@ -35,6 +30,11 @@ from quaestor_actors.system.guardian.console import (
     console_of,
     take_over_stderr,
 )
+from quaestor_actors.errors import QuaestorError
+from quaestor_actors.operations.exit_codes import exit_code
+from quaestor_actors.operations.queries.configuration import Reader, Reading, read_cluster, read_load_balancer
+from quaestor_actors.util import bounded, paths, running_code
+from quaestor_actors.util.directory_names import current_folder, followed, remember_current_folder, stable_name
 
 log_format_option = click.option(
     "--log-format",
@@ -85,7 +85,7 @@ def _run(
     from quaestor_actors.adapters.machine.file_writers import FileWriters
     from quaestor_actors.cli.launcher import run_cluster
     from quaestor_actors.cli.starting import Launch
-    from quaestor_actors.system.guardian.configuration_source import Source
+    from quaestor_actors.daemon.launcher.configuration_source import Source
 
     running_code.keep()
     gc.enable()

@@ -8,11 +8,12 @@ from typing import Any
 
 import click
 
-from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION, Column, ShownList, Tier
-from quaestor_actors.cli.drawing.output import Output, output_options
-from quaestor_actors.cli.server_options import Access, address_of, server_options
+from quaestor_actors.cli.server_options import address_of, server_options
+from quaestor_actors.cli.terminal.output_options import Output, output_options
 from quaestor_actors.core.balancing.load import LoadReport, load_report_from_wire
 from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.operations.queries.server_access import Access
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, ShownList, Tier
 
 GRPC_SERVICE = "Quaestor.LoadReporting.LoadReportingGrpc"
 TICKS_PER_MICROSECOND = 10
@@ -119,7 +120,7 @@ def ask_load(address: str, service: str, scope: str, access: Access) -> Load:
         # After the channel, which sets gRPC's environment variables.
         import grpc
 
-        from quaestor_actors.cli.asking.grpc_failure import failure
+        from quaestor_actors.operations.queries.grpc_failure import failure
         from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
 
         request = load_reporting_pb2.LoadReportRequest(scope=scope, service_name=service)

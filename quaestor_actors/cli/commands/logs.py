@@ -9,19 +9,27 @@ from collections.abc import Iterable
 
 import click
 
-from quaestor_actors.cli.asking.host_records import HostRecords
-from quaestor_actors.cli.asking.names import selector_names
-from quaestor_actors.cli.asking.output_of_hosts import FEW_LINES, LINES, Lines, OutputOfHosts, documents, usual_count
-from quaestor_actors.cli.asking.records import (
+from quaestor_actors.cli.options import cluster_option, period_options
+from quaestor_actors.cli.shell_completion import selector_names
+from quaestor_actors.cli.terminal.screen import ColourChoice, screen_of
+from quaestor_actors.errors import NotRunningError
+from quaestor_actors.operations.periods import Period
+from quaestor_actors.operations.queries.host_records import HostRecords
+from quaestor_actors.operations.queries.output_of_hosts import (
+    FEW_LINES,
+    LINES,
+    Lines,
+    OutputOfHosts,
+    documents,
+    usual_count,
+)
+from quaestor_actors.operations.queries.records import (
     choice_among,
     log_directory_of,
     records_of,
 )
-from quaestor_actors.cli.drawing.terminal import ColourChoice, screen_of
-from quaestor_actors.cli.drawing.text import NOTHING, clock_time, moment, shown_in_terminal
-from quaestor_actors.cli.options import Period, cluster_option, period_options
-from quaestor_actors.cli.remarks import remark
-from quaestor_actors.errors import NotRunningError
+from quaestor_actors.operations.remarks import remark
+from quaestor_actors.operations.views.text import NOTHING, clock_time, moment, shown_in_terminal
 
 _AT_ONCE = 65536
 """Bytes. One write for each line would take most of the time."""

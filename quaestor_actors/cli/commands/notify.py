@@ -15,14 +15,14 @@ import click
 
 from quaestor_actors.adapters.alerts.outcome import Outcome
 from quaestor_actors.adapters.records import alert_file, runtime_directory
-from quaestor_actors.cli.asking.configuration import Reader, as_launched, read_leading
-from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION, Colour, Column, ShownList, Tier
-from quaestor_actors.cli.drawing.output import Output, output_options_of_constants
-from quaestor_actors.cli.drawing.text import NOTHING
-from quaestor_actors.cli.exit_codes import ExitCode
 from quaestor_actors.cli.options import config_option, host_option
+from quaestor_actors.cli.terminal.output_options import Output, output_options_of_constants
 from quaestor_actors.core.hosts.selector import named
 from quaestor_actors.core.spec import ClusterSpec, ReceiverSpec
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.queries.configuration import Reader, as_launched, read_leading
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Colour, Column, ShownList, Tier
+from quaestor_actors.operations.views.text import NOTHING
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,16 +7,16 @@ from typing import Any
 
 import click
 
-from quaestor_actors.cli.asking.names import group_names, peer_names
-from quaestor_actors.cli.asking.peers import HandOverTimeoutError
-from quaestor_actors.cli.asking.peers import hand_over as ask_hand_over
-from quaestor_actors.cli.drawing.listing import Form, ShownList
-from quaestor_actors.cli.drawing.output import Output, output_options
-from quaestor_actors.cli.drawing.peers import PeerRow
-from quaestor_actors.cli.drawing.troubles import wrapped
-from quaestor_actors.cli.exit_codes import ExitCode
-from quaestor_actors.cli.lists.peers import NO_MEMBER, peers_list
+from quaestor_actors.cli.shell_completion import group_names, peer_names
+from quaestor_actors.cli.terminal.output_options import Output, output_options
 from quaestor_actors.errors import NotRunningError
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.queries.peers import HandOverTimeoutError
+from quaestor_actors.operations.queries.peers import hand_over as ask_hand_over
+from quaestor_actors.operations.reports.peers import NO_MEMBER, peers_list
+from quaestor_actors.operations.views.listing import Form, ShownList
+from quaestor_actors.operations.views.peers import PeerRow
+from quaestor_actors.operations.views.troubles import wrapped
 
 
 @click.command("hand-over", short_help="Make another member the leader.")

@@ -10,17 +10,17 @@ from pathlib import Path
 import click
 
 from quaestor_actors.actors.messages.operator import PlanReply, PlanRequest
-from quaestor_actors.cli.acting.rounds import plans_of
-from quaestor_actors.cli.asking.configuration import Reader, as_launched, read_leading
-from quaestor_actors.cli.asking.hosts import ask_root, fetch_here_in, running_cluster
 from quaestor_actors.cli.commands.apply import round_of
-from quaestor_actors.cli.drawing.changes import change_lines
-from quaestor_actors.cli.drawing.listing import ShownList
-from quaestor_actors.cli.drawing.output import Output, output_options
-from quaestor_actors.cli.drawing.plan import listing_of_hosts, plan_listing, under_way
 from quaestor_actors.cli.options import carry_option, cluster_option, config_option, host_option, hosts_option
-from quaestor_actors.core.operator.plan import Action
+from quaestor_actors.cli.terminal.output_options import Output, output_options
+from quaestor_actors.core.changes.plan import Action
 from quaestor_actors.errors import ConflictError
+from quaestor_actors.operations.actions.rounds import plans_of
+from quaestor_actors.operations.queries.configuration import Reader, as_launched, read_leading
+from quaestor_actors.operations.queries.hosts import ask_root, fetch_here_in, running_cluster
+from quaestor_actors.operations.views.changes import change_lines
+from quaestor_actors.operations.views.listing import ShownList
+from quaestor_actors.operations.views.plan import listing_of_hosts, plan_listing, under_way
 
 
 @click.command()

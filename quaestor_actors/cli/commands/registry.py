@@ -11,10 +11,17 @@ from typing import NoReturn
 
 import click
 
-from quaestor_actors.cli.asking.configuration import Reader, read_leading
-from quaestor_actors.cli.asking.hosts import running_cluster
-from quaestor_actors.cli.asking.registry import ask_contents, ask_registry_state
-from quaestor_actors.cli.asking.registry_store import (
+from quaestor_actors.cli.options import cluster_option
+from quaestor_actors.cli.server_options import parsed_address
+from quaestor_actors.cli.terminal.output_options import FormType, Output, output_options
+from quaestor_actors.core.location import ClientTls, Location
+from quaestor_actors.core.registry import location_key
+from quaestor_actors.core.spec import ClusterSpec, StoreSpec
+from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError
+from quaestor_actors.operations.queries.configuration import Reader, read_leading
+from quaestor_actors.operations.queries.hosts import running_cluster
+from quaestor_actors.operations.queries.registry import ask_contents, ask_registry_state
+from quaestor_actors.operations.queries.registry_store import (
     StoreTarget,
     find,
     first_answer,
@@ -24,11 +31,10 @@ from quaestor_actors.cli.asking.registry_store import (
     target_of_key,
     target_of_location,
 )
-from quaestor_actors.cli.asking.registry_watch import StoreWatch, watch_cluster
-from quaestor_actors.cli.asking.service_health import ask_health, tls_of_running_cluster, tls_of_services
-from quaestor_actors.cli.drawing.listing import Form, ShownList
-from quaestor_actors.cli.drawing.output import FormType, Output, output_options
-from quaestor_actors.cli.drawing.registry import (
+from quaestor_actors.operations.queries.registry_watch import StoreWatch, watch_cluster
+from quaestor_actors.operations.queries.service_health import ask_health, tls_of_running_cluster, tls_of_services
+from quaestor_actors.operations.views.listing import Form, ShownList
+from quaestor_actors.operations.views.registry import (
     Contents,
     EntryChange,
     RegistryRow,
@@ -36,14 +42,8 @@ from quaestor_actors.cli.drawing.registry import (
     change_text,
     contents_listing,
 )
-from quaestor_actors.cli.drawing.status import IN_MEMORY, registry_lines
-from quaestor_actors.cli.drawing.text import printable
-from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.cli.server_options import parsed_address
-from quaestor_actors.core.location import ClientTls, Location
-from quaestor_actors.core.registry import location_key
-from quaestor_actors.core.spec import ClusterSpec, StoreSpec
-from quaestor_actors.errors import ConfigError, ConflictError, NotRunningError
+from quaestor_actors.operations.views.status import IN_MEMORY, registry_lines
+from quaestor_actors.operations.views.text import printable
 
 store_option = click.option(
     "-c",

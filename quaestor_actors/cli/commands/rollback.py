@@ -6,14 +6,14 @@ import click
 
 from quaestor_actors.actors.messages.configuration import ConfigurationRequest
 from quaestor_actors.adapters.machine.user_name import user_name
-from quaestor_actors.cli.acting.rounds import begin
-from quaestor_actors.cli.asking.history import changed_since, entry_before, entry_of, history_of
-from quaestor_actors.cli.asking.hosts import running_cluster
 from quaestor_actors.cli.commands.apply import change_here, yes_option
 from quaestor_actors.cli.commands.control import wait_options
 from quaestor_actors.cli.commands.host_by_host import Options, carry_out
 from quaestor_actors.cli.options import cluster_option, hosts_option
-from quaestor_actors.files import paths
+from quaestor_actors.operations.actions.rounds import begin
+from quaestor_actors.operations.queries.history import changed_since, entry_before, entry_of, history_of
+from quaestor_actors.operations.queries.hosts import running_cluster
+from quaestor_actors.util import paths
 
 
 @click.command()

@@ -6,18 +6,18 @@ from typing import Any
 
 import click
 
-from quaestor_actors.cli.acting.scaling import scale_agent
-from quaestor_actors.cli.advice import quaestor
-from quaestor_actors.cli.asking.hosts import running_cluster
-from quaestor_actors.cli.asking.names import agent_names
 from quaestor_actors.cli.commands.control import wait_options
-from quaestor_actors.cli.drawing.text import words
-from quaestor_actors.cli.exit_codes import ExitCode
-from quaestor_actors.cli.goals.following import TIMEOUT_S, follow
-from quaestor_actors.cli.goals.goals import GoalState, WantedState
-from quaestor_actors.cli.goals.outcome import Change
 from quaestor_actors.cli.options import cluster_option
+from quaestor_actors.cli.shell_completion import agent_names
+from quaestor_actors.cli.terminal.following import TIMEOUT_S, follow
 from quaestor_actors.core.hosts.selector import on_host
+from quaestor_actors.operations.actions.scaling import scale_agent
+from quaestor_actors.operations.advice import quaestor
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.queries.hosts import running_cluster
+from quaestor_actors.operations.views.text import words
+from quaestor_actors.operations.waiting.goals import GoalState, WantedState
+from quaestor_actors.operations.waiting.outcome import Change
 
 
 class _Count(click.IntRange):

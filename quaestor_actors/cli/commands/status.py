@@ -8,19 +8,19 @@ from typing import Any
 
 import click
 
-from quaestor_actors.cli.advice import quaestor
-from quaestor_actors.cli.asking.hosts import running_cluster
-from quaestor_actors.cli.asking.loads import fetch_with_loads
-from quaestor_actors.cli.asking.names import selector_names
-from quaestor_actors.cli.asking.peers import ask_groups
-from quaestor_actors.cli.asking.selection import only
-from quaestor_actors.cli.drawing.listing import Form, ShownList
-from quaestor_actors.cli.drawing.output import Output, output_options
-from quaestor_actors.cli.drawing.status import ClusterStatus, lately_line, troubles
-from quaestor_actors.cli.drawing.troubles import trouble_lines, wrapped
-from quaestor_actors.cli.lists.status import status_list
 from quaestor_actors.cli.options import cluster_option
+from quaestor_actors.cli.shell_completion import selector_names
+from quaestor_actors.cli.terminal.output_options import Output, output_options
 from quaestor_actors.errors import NotRunningError, QuaestorError
+from quaestor_actors.operations.advice import quaestor
+from quaestor_actors.operations.queries.hosts import running_cluster
+from quaestor_actors.operations.queries.loads import fetch_with_loads
+from quaestor_actors.operations.queries.peers import ask_groups
+from quaestor_actors.operations.queries.selection import only
+from quaestor_actors.operations.reports.status import status_list
+from quaestor_actors.operations.views.listing import Form, ShownList
+from quaestor_actors.operations.views.status import ClusterStatus, lately_line, troubles
+from quaestor_actors.operations.views.troubles import trouble_lines, wrapped
 
 
 @click.command()
@@ -53,7 +53,7 @@ def _look(name: str | None, selectors: tuple[str, ...], output: Output) -> Shown
             hint = f"services here are in groups ({', '.join(names)}), which `quaestor peers` shows"
             raise NotRunningError(f"{error}; {hint}") from error
         # A cluster that runs does not need this.
-        from quaestor_actors.cli.asking.past_clusters import how_it_ended
+        from quaestor_actors.operations.queries.past_clusters import how_it_ended
 
         if ending := how_it_ended(name):
             raise NotRunningError(f"{error}. {ending}; {quaestor('events')} shows more") from error
@@ -93,6 +93,6 @@ def tree(name: str | None, output: Output) -> None:
     Example: quaestor tree
     """
     # `quaestor status` does not need this.
-    from quaestor_actors.cli.drawing.tree import tree_listing
+    from quaestor_actors.operations.views.tree import tree_listing
 
     output.show(lambda: tree_listing(fetch_with_loads(running_cluster(name))))

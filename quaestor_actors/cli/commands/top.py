@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from quaestor_actors.cli.asking.hosts import running_cluster
-from quaestor_actors.cli.asking.names import selector_names
-from quaestor_actors.cli.drawing.output import Output, output_options_of_constants
-from quaestor_actors.cli.lists.top import top_list
 from quaestor_actors.cli.options import Seconds, cluster_option
+from quaestor_actors.cli.shell_completion import selector_names
+from quaestor_actors.cli.terminal.output_options import Output, output_options_of_constants
+from quaestor_actors.operations.queries.hosts import running_cluster
+from quaestor_actors.operations.reports.top import top_list
 
 
 @click.command()

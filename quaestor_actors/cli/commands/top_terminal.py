@@ -12,28 +12,12 @@ from typing import NoReturn
 import click
 
 from quaestor_actors.actors.messages.agent import Command
-from quaestor_actors.cli.acting.members import OUTCOMES, send_command
-from quaestor_actors.cli.asking.background import Background
-from quaestor_actors.cli.asking.hosts import (
-    ask_status,
-    fetch_every_host,
-    hosts_of,
-    running_cluster,
-    why_not,
-    without_others,
-)
-from quaestor_actors.cli.asking.loads import add_loads
-from quaestor_actors.cli.asking.measurements import Measurements
-from quaestor_actors.cli.asking.member_log import FIRST_LINES, MemberLog
-from quaestor_actors.cli.asking.selection import only
-from quaestor_actors.cli.drawing.keyboard import Keyboard
-from quaestor_actors.cli.drawing.listing import Form, rendered
-from quaestor_actors.cli.drawing.output import Output
-from quaestor_actors.cli.drawing.status import ClusterStatus
-from quaestor_actors.cli.drawing.terminal import Canvas
-from quaestor_actors.cli.drawing.text import ELLIPSIS, NOTHING, clock_time, shown_in_terminal, words
-from quaestor_actors.cli.drawing.top import Measured, TopRow, top_listing
-from quaestor_actors.cli.drawing.top_screen import (
+from quaestor_actors.cli.terminal.background import Background
+from quaestor_actors.cli.terminal.following import TIMEOUT_S
+from quaestor_actors.cli.terminal.keyboard import Keyboard
+from quaestor_actors.cli.terminal.output_options import Output
+from quaestor_actors.cli.terminal.screen import Canvas
+from quaestor_actors.cli.terminal.top_screen import (
     Page,
     Seen,
     TopState,
@@ -48,9 +32,25 @@ from quaestor_actors.cli.drawing.top_screen import (
     text_room,
     text_rows,
 )
-from quaestor_actors.cli.goals.following import TIMEOUT_S
-from quaestor_actors.cli.goals.goals import Goal, GoalProgress, check, goals_for
 from quaestor_actors.errors import NotRunningError, OperationError, QuaestorError
+from quaestor_actors.operations.actions.members import OUTCOMES, send_command
+from quaestor_actors.operations.queries.hosts import (
+    ask_status,
+    fetch_every_host,
+    hosts_of,
+    running_cluster,
+    why_not,
+    without_others,
+)
+from quaestor_actors.operations.queries.loads import add_loads
+from quaestor_actors.operations.queries.measurements import Measurements
+from quaestor_actors.operations.queries.member_log import FIRST_LINES, MemberLog
+from quaestor_actors.operations.queries.selection import only
+from quaestor_actors.operations.views.listing import Form, rendered
+from quaestor_actors.operations.views.status import ClusterStatus
+from quaestor_actors.operations.views.text import ELLIPSIS, NOTHING, clock_time, shown_in_terminal, words
+from quaestor_actors.operations.views.top import Measured, TopRow, top_listing
+from quaestor_actors.operations.waiting.goals import Goal, GoalProgress, check, goals_for
 
 SOON_S = 0.5
 """The time to the second look, to the next one while a command is under way, and to the next lines of a log."""
@@ -329,8 +329,8 @@ def _shown(text: bytes) -> str:
 def _why(cluster: str, name: str, output: Output) -> list[str]:
     """Return what `quaestor explain` shows of a member."""
     # Only this page needs it.
-    from quaestor_actors.cli.drawing.explain import ExplainedActor, explain_listing
-    from quaestor_actors.cli.lists.explain import find_out
+    from quaestor_actors.operations.reports.explain import find_out
+    from quaestor_actors.operations.views.explain import ExplainedActor, explain_listing
 
     known = find_out(running_cluster(cluster), name)
     if isinstance(known, ExplainedActor):

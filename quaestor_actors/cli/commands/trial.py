@@ -5,13 +5,13 @@ from __future__ import annotations
 import click
 
 from quaestor_actors.adapters.machine.user_name import user_name
-from quaestor_actors.cli.acting.trial import decide, to_abort, to_promote
-from quaestor_actors.cli.asking.hosts import running_cluster
 from quaestor_actors.cli.commands.apply import yes_option
 from quaestor_actors.cli.commands.control import wait_options
 from quaestor_actors.cli.commands.host_by_host import confirm, follow_change
 from quaestor_actors.cli.options import cluster_option
 from quaestor_actors.core.hosts.selector import named
+from quaestor_actors.operations.actions.trial import decide, to_abort, to_promote
+from quaestor_actors.operations.queries.hosts import running_cluster
 
 
 @click.command()

@@ -9,8 +9,8 @@ from importlib import metadata
 
 import click
 
-from quaestor_actors.cli.drawing.listing import SCHEMA_VERSION, Column, ShownList
-from quaestor_actors.cli.drawing.output import Output, output_options_of_constants
+from quaestor_actors.cli.terminal.output_options import Output, output_options_of_constants
+from quaestor_actors.operations.views.listing import SCHEMA_VERSION, Column, ShownList
 
 _PACKAGES = (
     ("quaestor", "quaestor-actors"),

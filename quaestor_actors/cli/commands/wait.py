@@ -8,16 +8,18 @@ from pathlib import Path
 
 import click
 
-from quaestor_actors.cli.asking.hosts import ask_status, running_cluster
-from quaestor_actors.cli.asking.names import no_member, selector_names
-from quaestor_actors.cli.drawing.progress import Progress
-from quaestor_actors.cli.exit_codes import ExitCode
-from quaestor_actors.cli.goals.following import POLL_S, TIMEOUT_S, progress_on_stderr
-from quaestor_actors.cli.goals.goals import Blocker, WantedState, blocker_line
-from quaestor_actors.cli.goals.waiting import look_at, report
 from quaestor_actors.cli.options import Seconds, cluster_option
+from quaestor_actors.cli.shell_completion import selector_names
+from quaestor_actors.cli.terminal.following import TIMEOUT_S, progress_on_stderr
+from quaestor_actors.cli.terminal.progress_line import Progress
 from quaestor_actors.errors import NotRunningError
-from quaestor_actors.system.network.running_clusters import members_left_by
+from quaestor_actors.operations.exit_codes import ExitCode
+from quaestor_actors.operations.queries.hosts import ask_status, running_cluster
+from quaestor_actors.operations.queries.selection import no_member
+from quaestor_actors.operations.waiting.goals import Blocker, WantedState, blocker_line
+from quaestor_actors.operations.waiting.polling import POLL_S
+from quaestor_actors.operations.waiting.waiting import look_at, report
+from quaestor_actors.transport.running_clusters import members_left_by
 
 
 @click.command()

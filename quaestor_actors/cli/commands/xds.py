@@ -6,14 +6,14 @@ from pathlib import Path
 
 import click
 
-from quaestor_actors.cli.asking.hosts import fetch_status_in, running_cluster
-from quaestor_actors.cli.asking.names import service_names
-from quaestor_actors.cli.asking.xds_clients import xds_addresses
-from quaestor_actors.cli.drawing.output import Output, output_options
-from quaestor_actors.cli.drawing.status import ClusterStatus
-from quaestor_actors.cli.lists.xds import xds_list
 from quaestor_actors.cli.options import cluster_option
-from quaestor_actors.system.network.running_clusters import balancer_beside
+from quaestor_actors.cli.shell_completion import service_names
+from quaestor_actors.cli.terminal.output_options import Output, output_options
+from quaestor_actors.operations.queries.hosts import fetch_status_in, running_cluster
+from quaestor_actors.operations.queries.xds_clients import xds_addresses
+from quaestor_actors.operations.reports.xds import xds_list
+from quaestor_actors.operations.views.status import ClusterStatus
+from quaestor_actors.transport.running_clusters import balancer_beside
 
 
 @click.command()

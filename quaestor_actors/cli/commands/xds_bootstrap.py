@@ -12,8 +12,6 @@ from typing import Any
 
 import click
 
-from quaestor_actors.cli.asking.configuration import Reader, Reading, as_launched, read_leading
-from quaestor_actors.cli.drawing.envoy_bootstrap import envoy_bootstrap
 from quaestor_actors.cli.options import cluster_option, config_option, host_option
 from quaestor_actors.cli.server_options import parsed_address
 from quaestor_actors.core.hosts.near_names import listed
@@ -27,7 +25,9 @@ from quaestor_actors.core.xds.bootstrap import (
     join_servers,
 )
 from quaestor_actors.errors import ConfigError, ConfigFault
-from quaestor_actors.files.paths import absolute
+from quaestor_actors.operations.queries.configuration import Reader, Reading, as_launched, read_leading
+from quaestor_actors.operations.views.envoy_bootstrap import envoy_bootstrap
+from quaestor_actors.util.paths import absolute
 
 XDS = "xds: {port: 18000}"
 

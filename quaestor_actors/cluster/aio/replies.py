@@ -11,7 +11,7 @@ from quaestor_actors.cluster.inbox import Inbox, Letter
 from quaestor_actors.cluster.letters import message_in
 from quaestor_actors.cluster.membership import Membership
 from quaestor_actors.cluster.peer import Sender
-from quaestor_actors.serving.tracing import continued
+from quaestor_actors.util.tracing import continued
 
 Handler = Callable[[Any, Sender], Any]
 """Gets a message and its sender, and returns the answer. It may be a coroutine function."""

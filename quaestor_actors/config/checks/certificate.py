@@ -14,9 +14,9 @@ from quaestor_actors.config.checks.windows import is_in_certificate_store, name_
 from quaestor_actors.config.keys.models import Keys
 from quaestor_actors.config.yaml.report import one_line
 from quaestor_actors.core.location import ClientTls
-from quaestor_actors.files.paths import absolute, seems_to_exist
-from quaestor_actors.files.pem import USABLE_KINDS, PemFault, UnusablePemError, authorities_of, identity_of, may_sign
-from quaestor_actors.files.secret_file import PRIVATE_KEY, UNCHECKED
+from quaestor_actors.util.paths import absolute, seems_to_exist
+from quaestor_actors.util.pem import USABLE_KINDS, PemFault, UnusablePemError, authorities_of, identity_of, may_sign
+from quaestor_actors.util.secret_file import PRIVATE_KEY, UNCHECKED
 
 if TYPE_CHECKING:
     from cryptography import x509

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.private_file import Need, read_private_file
 from quaestor_actors.core.environment import COOKIE_VARIABLE
-from quaestor_actors.files.paths import absolute
-from quaestor_actors.files.secret_file import PRIVATE
+from quaestor_actors.util.paths import absolute
+from quaestor_actors.util.secret_file import PRIVATE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Final
 
 from quaestor_actors.config.checks.certificate import MAX_BYTES
 from quaestor_actors.core.etcd.agent import read_flags
-from quaestor_actors.files.folder_names import current_folder
-from quaestor_actors.files.pem import PemFault, UnusablePemError, authorities_of, has_strict_form, identity_of
-from quaestor_actors.files.secret_file import UNCHECKED, load_secret
+from quaestor_actors.util.directory_names import current_folder
+from quaestor_actors.util.pem import PemFault, UnusablePemError, authorities_of, has_strict_form, identity_of
+from quaestor_actors.util.secret_file import UNCHECKED, load_secret
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

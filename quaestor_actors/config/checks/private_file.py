@@ -6,12 +6,12 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 from quaestor_actors.config.yaml.report import one_line
-from quaestor_actors.files.bounded import UnresponsiveError
-from quaestor_actors.files.secret_file import IrregularFileError, RefusedFileError, describe_failure, read_secret_file
+from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.secret_file import IrregularFileError, RefusedFileError, describe_failure, read_secret_file
 
 if TYPE_CHECKING:
     from quaestor_actors.config.yaml.report import Place, Report
-    from quaestor_actors.files.secret_file import Rules, SecretFile
+    from quaestor_actors.util.secret_file import Rules, SecretFile
 
 
 class Need(Enum):

@@ -18,11 +18,11 @@ from quaestor_actors.config.yaml.values import shown
 from quaestor_actors.core.etcd.advice import advise_installation
 from quaestor_actors.core.member.limits import Controller
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, UNLIMITED
-from quaestor_actors.files import bounded
-from quaestor_actors.files.bounded import UnresponsiveError
-from quaestor_actors.files.etcd_program import find_any_etcd
-from quaestor_actors.files.folder_names import current_folder, followed
-from quaestor_actors.files.paths import absolute, is_file, is_folder, require_answer
+from quaestor_actors.util import bounded
+from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.directory_names import current_folder, followed
+from quaestor_actors.util.etcd_program import find_any_etcd
+from quaestor_actors.util.paths import absolute, is_file, is_folder, require_answer
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -27,8 +27,8 @@ from pydantic_core import PydanticCustomError
 
 from quaestor_actors.config.keys.placeholders import misspelt_placeholder
 from quaestor_actors.config.yaml.values import number_in, shown, truth_in
+from quaestor_actors.core.changes.scaling import MOST_MEMBERS
 from quaestor_actors.core.job.schedule import FIELDS, next_time
-from quaestor_actors.core.operator.scaling import MOST_MEMBERS
 from quaestor_actors.core.spec import UNLIMITED, Condition
 
 LIMITS: Final = tuple(name.removeprefix("RLIMIT_").lower() for name in dir(resource) if name.startswith("RLIMIT_"))

@@ -12,8 +12,8 @@ from quaestor_actors.config.yaml.loader import MAX_DEPTH, MAX_NODES, PLAIN_TAG, 
 from quaestor_actors.config.yaml.report import Place, Report
 from quaestor_actors.config.yaml.syntax_errors import cause_of, place_of_mark
 from quaestor_actors.config.yaml.text import STAND_IN, Text, decoded
-from quaestor_actors.files import bounded
-from quaestor_actors.files.bounded import UnresponsiveError
+from quaestor_actors.util import bounded
+from quaestor_actors.util.bounded import UnresponsiveError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

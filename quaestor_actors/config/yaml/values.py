@@ -12,7 +12,7 @@ import yaml
 
 from quaestor_actors.config.yaml.loader import PLAIN_TAG
 from quaestor_actors.config.yaml.report import one_line
-from quaestor_actors.core.operator.secrets import MASK, masked
+from quaestor_actors.core.secrets.configuration_masking import MASK, masked
 
 Scalar = str | int | float | bool | None
 Value = Scalar | tuple["Value", ...] | dict[str, "Value"]

@@ -1,6 +1,6 @@
 """One agent's part in a change: which members take on the new specification, and why the change has stopped.
 
-The root tells the agent its stage (`core.change.progress`). To prove the change, one new process must serve for the
+The root tells the agent its stage (`core.changes.progress`). To prove the change, one new process must serve for the
 settling time. Old processes stop only in the last stage, unless they must stop first. Members that the change removes
 run on until the commit, which ends the trial.
 """

@@ -8,7 +8,6 @@ from functools import partial
 from pathlib import Path, PurePath
 from typing import Final
 
-from quaestor_actors.files.paths import is_file
 from quaestor_actors.importing import quantities
 from quaestor_actors.importing.agents import Agent, Entry, Import, Wait
 from quaestor_actors.importing.commands import run, shell_words, words_of
@@ -18,6 +17,7 @@ from quaestor_actors.importing.references import has_marks, path_in
 from quaestor_actors.importing.settings import LOGS, Node, Settings
 from quaestor_actors.importing.source import Origin, absolute
 from quaestor_actors.importing.variables import dotenv, interpolated, variables_in
+from quaestor_actors.util.paths import is_file
 
 _JOINED: Final = frozenset({"environment", "env_file", "depends_on", "ports", "volumes"})
 _RESTARTS: Final = {

@@ -17,7 +17,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
 from quaestor_actors.rpc import load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
-from quaestor_actors.serving.broken_server import is_broken_by_client
+from quaestor_actors.util.broken_server import is_broken_by_client
 from quaestor_actors.worker import shared_port
 from quaestor_actors.worker.aio.counting import CountRequests, call_task
 from quaestor_actors.worker.aio.orca import watch_orca

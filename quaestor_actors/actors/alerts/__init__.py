@@ -1,0 +1,1 @@
+"""The notifier actor, which sends alerts."""

@@ -1,0 +1,1 @@
+"""Connections from a cluster to the peers daemon."""

@@ -1,0 +1,292 @@
+"""Problems with clusters of this user that run, or have run, on this machine."""
+
+from __future__ import annotations
+
+import os
+import resource
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
+from quaestor_actors.actors.messages.view import UNKNOWN, TreeView
+from quaestor_actors.adapters.machine.proc_stat import start_ticks
+from quaestor_actors.adapters.members.processes import is_stopped
+from quaestor_actors.adapters.output.member_output import log_path
+from quaestor_actors.adapters.output.output_file import is_removed
+from quaestor_actors.adapters.records import runtime_directory
+from quaestor_actors.adapters.records.state_file import StateFile
+from quaestor_actors.core.diagnosis.problems import Finding, Severity, ending_command
+from quaestor_actors.core.environment import COOKIE_VARIABLE
+from quaestor_actors.core.hosts.selector import named
+from quaestor_actors.daemon.launcher.leftover_members import unconfigured_members
+from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.operations.queries.disks import find_disk_errors
+from quaestor_actors.operations.queries.hosts import ask_root
+from quaestor_actors.transport.host_endpoint import COOKIE_NAME
+from quaestor_actors.transport.running_clusters import (
+    is_alive,
+    is_open,
+    launch_command,
+    members_without_cluster,
+    owner_of,
+    unreachable_clusters,
+)
+from quaestor_actors.util.bounded import UnresponsiveError
+from quaestor_actors.util.secret_file import UNCHECKED, load_secret
+
+_FAILING = frozenset({"failed", "backing_off", "degraded"})
+"""The states of members that need help. Others change by themselves, or were asked for."""
+_NEARLY_ALL = 0.9
+"""Share of the allowed descriptors."""
+
+
+def of_clusters(base: Path) -> Iterator[Finding]:
+    """Yield the problems of all clusters that have a folder in `base`."""
+    try:
+        found = sorted(each for each in (base.iterdir() if base.is_dir() else ()) if each.is_dir())
+    except PermissionError as error:
+        yield Finding(
+            check="folder",
+            severity=Severity.ERROR,
+            what=f"cannot read the runtime directory: {error.strerror}",
+            where=str(base),
+            remedy=f"ask as {owner_of(base)}, who runs them, or name another directory in QUAESTOR_RUNTIME_DIR",
+        )
+        return
+    # Other users check their own clusters.
+    directories = [each for each in found if is_open(each)]
+    lost = {each.directory: each for each in unreachable_clusters(base)}
+    for each in lost.values():
+        yield Finding(
+            check="folder", severity=Severity.ERROR, what=each.what, where=str(each.directory), remedy=each.remedy
+        )
+    for directory in directories:
+        if directory.absolute() in lost:
+            continue
+        yield from _of_files(directory)
+        if is_alive(directory):
+            yield from _running(directory)
+        else:
+            yield from _stale(directory)
+    for cluster, members in members_without_cluster(base).items():
+        if (base / cluster).absolute() not in lost:
+            yield Finding(
+                check="orphans",
+                severity=Severity.WARNING,
+                what=f"members of {cluster} are running without a supervisor: pid {', '.join(map(str, members))}",
+                where=str(base / cluster),
+                remedy=f"{launch_command(base / cluster)} adopts them; or stop them: "
+                f"{_down(base / cluster, '--members')}",
+            )
+
+
+def _of_files(directory: Path) -> Iterator[Finding]:
+    """Yield problems with the disks and output files of a cluster."""
+    logs = runtime_directory.logs_of(os.environ, directory)
+    errors = find_disk_errors(directory)
+    for fault in errors:
+        yield Finding(
+            check="disk",
+            severity=Severity.ERROR,
+            what=f"{fault}; members may fail, and their output is lost",
+            where=directory.name,
+            remedy="free some space, or mount the disk again; the cluster recovers by itself",
+        )
+    if str(UnresponsiveError(logs)) in errors:
+        return
+    for file in sorted((directory / "agents").glob("*.json")):
+        for member in StateFile(file).load().members.values():
+            output = log_path(logs, member.member_id)
+            if member.process is not None and is_removed(output, member.process):
+                yield Finding(
+                    check="logs",
+                    severity=Severity.WARNING,
+                    what=f"the log of {member.member_id} was removed, or could not be created; quaestor copies to it",
+                    where=str(output),
+                    remedy=f"quaestor restart {member.member_id}; later, empty logs (logrotate: copytruncate) instead",
+                )
+
+
+def _down(directory: Path, *options: str) -> str:
+    """Return the command that ends a cluster."""
+    return shlex.join(("quaestor", "down", *options, "--cluster", directory.name))
+
+
+def _stale(directory: Path) -> Iterator[Finding]:
+    files = [directory / name for name in (runtime_directory.SYSTEM_NAME, runtime_directory.ADMIN_PID_NAME)]
+    stale = [file for file in files if file.exists()]
+    stale += [file for file in sorted((directory / "agents").glob("*.json")) if not _has_process(file)]
+    for file in stale:
+        yield Finding(
+            check="stale",
+            severity=Severity.WARNING,
+            what=f"a file of {directory.name} is left, but all its processes have ended",
+            where=str(file),
+            remedy=f"the next start of {directory.name} replaces it; or remove it: rm {shlex.quote(str(file))}",
+        )
+
+
+def _has_process(file: Path) -> bool:
+    members = StateFile(file).load().members.values()
+    known = (member.process for member in members)
+    return any(one is not None and start_ticks(one.pid) == one.start_ticks for one in known)
+
+
+def _running(directory: Path) -> Iterator[Finding]:
+    if runtime_directory.launcher_of(directory) is None:
+        yield Finding(
+            check="launcher",
+            severity=Severity.WARNING,
+            what=f"the launcher of {directory.name} was killed; its actors and members keep running",
+            where=str(directory),
+            remedy=f"start it again: {launch_command(directory)}; or stop it: {_down(directory)}",
+        )
+    record = runtime_directory.read_system_record(directory)
+    cookie = Path(record.cookie_file) if record is not None and record.cookie_file else directory / COOKIE_NAME
+    digits = os.environ.get(COOKIE_VARIABLE)
+    if digits is not None and cookie.exists() and _differs(cookie, digits):
+        yield Finding(
+            check="cookie",
+            severity=Severity.ERROR,
+            what=f"{COOKIE_VARIABLE} in the environment differs from the cookie of {directory.name}",
+            where=str(cookie),
+            remedy=f"unset {COOKIE_VARIABLE}; or set it to the value with which the cluster was launched",
+        )
+    try:
+        reply = ask_root(directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply)
+    except NotRunningError as error:
+        yield Finding(
+            check="answer",
+            severity=Severity.ERROR,
+            what=f"{directory.name} does not answer: its root hangs, or the cookie has changed: {error}",
+            where=str(cookie),
+            remedy="restore the cookie with which it was launched; or stop the cluster, and start it again: "
+            f"{_down(directory)}",
+        )
+    except OperationError as error:
+        yield Finding(
+            check="cookie",
+            severity=Severity.ERROR,
+            what=str(error),
+            where=str(cookie),
+            remedy="restore the cookie with which it was launched, mode 600; or stop the cluster, and start it again: "
+            f"{_down(directory)}",
+        )
+    else:
+        yield from _of_replaced_cookie(directory, cookie)
+        yield from _unkept(directory, reply.tree)
+        yield from _of_descriptors(reply.tree)
+        yield from _suspended(reply.tree)
+        yield from _failing(directory, reply.tree)
+        if reply.tree.xds_address is not None:
+            # Most clusters serve no xDS.
+            from quaestor_actors.cli.doctor.xds import of_xds
+
+            yield from of_xds(directory)
+
+
+def _unkept(directory: Path, tree: TreeView) -> Iterator[Finding]:
+    # The tree shows members of a removed agent until they have ended.
+    known = {each.agent for each in tree.agents} | {each.member.rpartition("/")[0] for each in tree.members}
+    for name, pid in unconfigured_members(known, directory / "agents").items():
+        yield Finding(
+            check="orphans",
+            severity=Severity.WARNING,
+            what=f"{name} is running without a supervisor: its agent is no longer configured",
+            where=f"pid {pid}",
+            remedy=f"stop it: {ending_command([pid])}; or configure its agent again",
+        )
+
+
+def _failing(directory: Path, tree: TreeView) -> Iterator[Finding]:
+    if unknown := [member.member for member in tree.members if member.state == UNKNOWN]:
+        yield Finding(
+            check="members",
+            severity=Severity.ERROR,
+            what=f"the state of {named(unknown)} of {directory.name} is unknown: an actor does not answer",
+            where=directory.name,
+            remedy=f"{shlex.join(('quaestor', 'events', '--cluster', directory.name))} shows whether it is replaced",
+        )
+    if waiting := [each for each in tree.members if each.state == "pending" and "does not answer;" in each.reason]:
+        yield Finding(
+            check="members",
+            severity=Severity.ERROR,
+            what=f"{named([each.member for each in waiting])} of {directory.name} cannot start: {waiting[0].reason}",
+            where=directory.name,
+            remedy=f"see {shlex.join(('quaestor', 'explain', waiting[0].member, '--cluster', directory.name))}",
+        )
+    failing = [member.member for member in tree.members if member.state in _FAILING]
+    if failing:
+        yield Finding(
+            check="members",
+            severity=Severity.ERROR,
+            what=f"{named(failing)} of {directory.name} {'fail' if len(failing) > 1 else 'fails'}",
+            where=directory.name,
+            remedy=f"{shlex.join(('quaestor', 'status', '--cluster', directory.name))} says why, and what to do",
+        )
+
+
+def _suspended(tree: TreeView) -> Iterator[Finding]:
+    """Yield the suspended members. The kernel still accepts their connections, so a check by TCP succeeds."""
+    for member in tree.members:
+        if member.pid is not None and is_stopped(member.pid):
+            yield Finding(
+                check="suspended",
+                severity=Severity.ERROR,
+                what=f"{member.member} is suspended (SIGSTOP), and answers no request",
+                where=f"pid {member.pid}",
+                remedy=f"kill -CONT {member.pid}",
+            )
+
+
+def _of_replaced_cookie(directory: Path, file: Path) -> Iterator[Finding]:
+    """Yield a cookie file of several hosts that no longer has the cookie in use."""
+    copy = directory / runtime_directory.COOKIE_COPY_NAME
+    if file.parent != directory and copy.exists() and _differs(file, copy.read_bytes().hex()):
+        yield Finding(
+            check="cookie",
+            severity=Severity.WARNING,
+            what=f"the cookie file does not have the cookie with which {directory.name} was started, or cannot be read",
+            where=str(file),
+            remedy=f"restore it from {copy}; or copy the new one to all hosts, and restart the cluster on each",
+        )
+
+
+def _differs(file: Path, digits: str) -> bool:
+    try:
+        return load_secret(file, UNCHECKED) != bytes.fromhex(digits)
+    except (OSError, ValueError):
+        return True
+
+
+def _of_descriptors(tree: TreeView) -> Iterator[Finding]:
+    """Yield the actors and members that have nearly as many files and connections open as they may."""
+    actors = [(each.name, each.pid, "") for each in tree.actors]
+    members = [(each.member, each.pid, each.member.rpartition("/")[0]) for each in tree.members]
+    for name, pid, agent in (*actors, *members):
+        used, most = (0, 1) if pid is None else _descriptors(pid)
+        if used < _NEARLY_ALL * most:
+            continue
+        yield Finding(
+            check="descriptors",
+            severity=Severity.ERROR,
+            what=f"{name} has {used} of at most {most} files and connections open; it can hardly open another one",
+            where=f"pid {pid}",
+            remedy=f"set rlimits: {{nofile: {4 * most}}} of {agent}, unless it forgets to close them"
+            if agent
+            else "start the cluster with a higher limit: ulimit -n, or LimitNOFILE= in its unit",
+        )
+
+
+def _descriptors(pid: int) -> tuple[int, int]:
+    """Return how many descriptors a process has open, and its limit."""
+    try:
+        used, (most, _) = (
+            sum(1 for _ in Path(f"/proc/{pid}/fd").iterdir()),
+            resource.prlimit(pid, resource.RLIMIT_NOFILE),
+        )
+    except OSError:
+        # The process has ended, or belongs to another user.
+        return 0, 1
+    return (0, 1) if most == resource.RLIM_INFINITY else (used, most)

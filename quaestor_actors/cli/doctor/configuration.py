@@ -1,0 +1,245 @@
+"""Problems with the surroundings of a configuration: ports, secrets, certificates, etcd, clocks, limits."""
+
+from __future__ import annotations
+
+import os
+import resource
+import shlex
+import stat
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+
+import psutil
+
+from quaestor_actors.adapters.members import limit_rights, processes
+from quaestor_actors.adapters.records import alert_file, runtime_directory
+from quaestor_actors.cli.doctor.etcd import of_endpoints
+from quaestor_actors.cli.doctor.etcd_risks import describe_open, find_risks
+from quaestor_actors.core.agent.known_programs import describe_risk
+from quaestor_actors.core.diagnosis.certificates import certificates_of
+from quaestor_actors.core.diagnosis.problems import Finding, Severity, of_certificate, of_descriptors
+from quaestor_actors.core.environment import COOKIE_VARIABLE
+from quaestor_actors.core.etcd.agent import find_cookie_directory, find_etcd_agent
+from quaestor_actors.core.etcd.exposure import find_open_addresses
+from quaestor_actors.core.etcd.space import derive_rules
+from quaestor_actors.core.location import ClientTls, join_address
+from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.errors import OperationError
+from quaestor_actors.transport.cookie import COOKIE_BYTES
+from quaestor_actors.transport.host_endpoint import endpoint_of
+from quaestor_actors.util import ports
+from quaestor_actors.util.certificate_times import validity_of
+from quaestor_actors.util.secret_file import (
+    ENV_FILE,
+    PASSWORD,
+    PRIVATE,
+    PRIVATE_KEY,
+    Rules,
+    describe_failure,
+    read_secret_file,
+)
+
+BALANCER = "the balancer"
+
+
+def of_configuration(spec: ClusterSpec, base: Path) -> Iterator[Finding]:
+    """Yield the problems that a cluster with this specification has or would have."""
+    directory = base / spec.name
+    yield from _of_ports(spec, directory)
+    if spec.has_other_hosts:
+        yield from _of_cookie(spec, directory)
+    yield from _of_secrets(spec)
+    yield from _of_certificates(spec)
+    yield from _of_receivers(spec, directory)
+    yield from _of_limits(spec, directory)
+    yield from _of_successors(spec)
+    yield from _of_etcds(spec, directory)
+    members = sum(len(agent.members) for agent in (*spec.agents, *spec.static_agents))
+    launcher = runtime_directory.launcher_of(directory)
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    where = "this shell"
+    if launcher is not None:
+        _, most = resource.prlimit(launcher, resource.RLIMIT_NOFILE)
+        where = f"launcher pid {launcher}"
+    if most != resource.RLIM_INFINITY and (found := of_descriptors(most, members=members, where=where)) is not None:
+        yield found
+
+
+def _of_etcds(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+    configured = find_open_addresses(spec, os.environ)
+    agent = find_etcd_agent(spec)
+    # An etcd that the cluster itself runs starts with the cluster.
+    if agent is not None and agent.executable and not runtime_directory.is_running(directory):
+        yield from describe_open(configured)
+        return
+    for store in spec.stores:
+        yield from of_endpoints(store.endpoints, store.tls if store.use_tls else None)
+        yield from find_risks(store, derive_rules(spec), configured=configured)
+
+
+def _of_successors(spec: ClusterSpec) -> Iterator[Finding]:
+    """Yield the databases and queues that may get a second process."""
+    for agent in spec.agents:
+        if (risk := describe_risk(agent)) is not None:
+            what, remedy = risk
+            where = f"agent {agent.agent_type}"
+            yield Finding(check="configuration", severity=Severity.WARNING, what=what, where=where, remedy=remedy)
+
+
+def _of_limits(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+    """Yield the limits of memory and processors that members do not have, or would not have."""
+    if not any(agent.has_limits for agent in spec.agents):
+        return
+    launcher, agents = runtime_directory.launcher_of(directory), directory / "agents"
+    rights = limit_rights.rights_of(launcher or os.getpid(), agents)
+    hindered = limit_rights.hindered_limits(spec, rights, is_running=launcher is not None)
+    for each in (*hindered, *limit_rights.missing_limits(spec, rights, agents)):
+        yield Finding(check="limits", severity=Severity.WARNING, what=each.what, where=each.where, remedy=each.remedy)
+
+
+def _of_ports(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+    wanted = _wanted_ports(spec)
+    # The actors listen on one address; other hosts in this machine may use the port on others.
+    actors_at: str | None = None
+    if spec.has_other_hosts:
+        endpoint = endpoint_of(spec)
+        actors_at = endpoint.interface.address
+        wanted.append((f"the actors of {endpoint.name}", actors_at, endpoint.port()))
+    own = {process.pid for process in processes.find_marked(f"{directory}/")}
+    admin = runtime_directory.running_admin(directory)
+    for who, host, port in wanted:
+        if not ports.is_taken(host, port):
+            continue
+        holder = ports.holder_of(port, address=host if host == actors_at else None)
+        if holder.pid is not None and _is_of_cluster(holder.pid, own | ({admin.pid} if admin else set())):
+            continue
+        remedy = "end that process, or choose another port in the configuration"
+        alone = directory.with_name(f"loadbalancer-{port}")
+        if who == BALANCER and runtime_directory.launcher_of(alone) is not None:
+            end = f"quaestor down --cluster {alone.name}"
+            remedy = f"that is `quaestor load-balancer`; stop it (`{end}`), or remove the agent LoadBalancer"
+        yield Finding(
+            check="ports",
+            severity=Severity.ERROR,
+            what=f"port {port} of {who} is taken by {holder}",
+            where=join_address(host, port),
+            remedy=remedy,
+        )
+
+
+def _wanted_ports(spec: ClusterSpec) -> list[tuple[str, str, int]]:
+    """Return each port on which a cluster will listen, after its owner and the host name."""
+    wanted = [
+        (name, agent.host_name, agent.ports[number - 1])
+        for agent in spec.agents
+        if agent.executable is not None and agent.ports
+        for name, number in agent.members.items()
+    ]
+    if spec.balancer is not None:
+        wanted.append((BALANCER, spec.balancer.host_name, spec.balancer.port))
+        if spec.balancer.xds is not None:
+            wanted.append(("xds", spec.balancer.host_name, spec.balancer.xds.port))
+        if spec.balancer.dns is not None:
+            wanted.append(("dns", spec.balancer.dns.host, spec.balancer.dns.port))
+    if spec.metrics is not None:
+        wanted.append(("the metrics", spec.metrics.host, spec.metrics.port))
+    if spec.api is not None:
+        wanted.append(("the API", spec.api.host, spec.api.port))
+    return wanted
+
+
+def _of_cookie(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+    """Yield the reason if the cookie of several hosts is unusable; reading the configuration has checked its file."""
+    endpoint = endpoint_of(spec)
+    # Reading the cookie removes it from the environment; --watch reads it again.
+    digits = os.environ.get(COOKIE_VARIABLE)
+    try:
+        endpoint.cookie(directory)
+    except OperationError as error:
+        where = endpoint.cookie_file or f"{COOKIE_VARIABLE} in the environment"
+        remedy = f"give all hosts the same {COOKIE_BYTES} random bytes"
+        yield Finding(check="secrets", severity=Severity.ERROR, what=str(error), where=where, remedy=remedy)
+    finally:
+        if digits is not None:
+            os.environ[COOKIE_VARIABLE] = digits
+
+
+def _is_of_cluster(pid: int, own: set[int]) -> bool:
+    try:
+        return bool({pid, os.getsid(pid), *(each.pid for each in psutil.Process(pid).parents())} & own)
+    except (psutil.Error, ProcessLookupError):
+        return False
+
+
+def _of_secrets(spec: ClusterSpec) -> Iterator[Finding]:
+    # Several agents may share a file.
+    files = {name: (what, rules) for name, what, rules in _list_secret_files(spec) if name is not None}
+    etcd = find_etcd_agent(spec)
+    made_by_start = etcd.tls.client_certificate if etcd and find_cookie_directory(etcd) is not None else None
+    for name, (what, rules) in files.items():
+        try:
+            file = read_secret_file(name, rules, max_bytes=0)
+        except OSError as error:
+            if not (isinstance(error, FileNotFoundError) and name == made_by_start):
+                yield _secret(f"{what}: {describe_failure(name, error)}", name)
+            continue
+        mode = stat.S_IMODE(file.status.st_mode)
+        # systemd's credentials and Debian's keys belong to root, who lets this user read them by an ACL or a group.
+        granted = stat.S_IRGRP if file.status.st_uid == 0 != os.geteuid() else 0
+        if mode & 0o077 & ~granted:
+            yield _secret(f"{what} can be read or replaced by others (mode {mode:03o})", name)
+            continue
+        for warning in file.warnings:
+            flaw, _, remedy = warning.rpartition("; ")
+            yield Finding(check="secrets", severity=Severity.WARNING, what=f"{what}: {flaw}", where=name, remedy=remedy)
+
+
+def _list_secret_files(spec: ClusterSpec) -> Iterator[tuple[str | None, str, Rules]]:
+    """Yield the paths of files with secrets, each with its purpose and its rules."""
+    if spec.balancer is not None:
+        # A certificate without a key beside it has the key in its own file.
+        yield spec.balancer.private_key_file or spec.balancer.certificate, "the balancer's key", PRIVATE_KEY
+    if spec.api is not None:
+        yield spec.api.private_key_file, "the key of the API", PRIVATE_KEY
+        yield spec.api.tokens_file, "the tokens of the API", PRIVATE
+    yield from ((_key_of(agent.tls), f"the key for {agent.agent_type}", PRIVATE_KEY) for agent in spec.agents)
+    for store in spec.stores:
+        yield store.password_file, "the password for etcd", PASSWORD
+        yield _key_of(store.tls), "the key for etcd", PRIVATE_KEY
+    # The other names are those of `{env:NAME}`.
+    env_files = () if spec.origin is None else (name for name in spec.origin.secrets if name.startswith("/"))
+    yield from ((name, "envFile", ENV_FILE) for name in env_files)
+
+
+def _key_of(tls: ClientTls) -> str | None:
+    return tls.client_private_key_file or tls.client_certificate
+
+
+def _secret(what: str, file: str) -> Finding:
+    remedy = f"chmod 600 {shlex.quote(file)}; its owner must be the user that runs the cluster"
+    return Finding(check="secrets", severity=Severity.ERROR, what=what, where=file, remedy=remedy)
+
+
+def _of_receivers(spec: ClusterSpec, directory: Path) -> Iterator[Finding]:
+    """Yield those who should hear of incidents, and do not get their messages."""
+    remedy = "fix that, and test it: quaestor notify --test"
+    try:
+        letters = alert_file.load(runtime_directory.logs_of(os.environ, directory)).letters
+    except OperationError as error:
+        yield Finding(check="alerts", severity=Severity.ERROR, what=str(error), where="notify", remedy=remedy)
+        return
+    for receiver in spec.notify:
+        if unsent := [each for each in letters.get(receiver.name, ()) if each.problem]:
+            what = f"{receiver.name} does not get its messages ({len(unsent)} wait): {unsent[-1].problem}"
+            where = f"clusterConfig.notify.{receiver.name}"
+            yield Finding(check="alerts", severity=Severity.ERROR, what=what, where=where, remedy=remedy)
+
+
+def _of_certificates(spec: ClusterSpec) -> Iterator[Finding]:
+    """Yield the certificates of this cluster that have expired, will soon, or are not valid yet."""
+    for certificate, key in certificates_of(spec):
+        if (times := validity_of(certificate, key)) is None:
+            continue
+        if (found := of_certificate(*times, now=datetime.now(UTC), file=certificate)) is not None:
+            yield found

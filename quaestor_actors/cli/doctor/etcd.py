@@ -1,0 +1,127 @@
+"""Problems with an etcd, found by HTTP: servers that do not answer, clocks, old versions, an even number of members."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict
+from email.utils import parsedate_to_datetime
+from itertools import starmap
+from typing import NamedTuple
+
+from quaestor_actors.adapters.connections.tls import client_context
+from quaestor_actors.core.diagnosis.problems import Finding, Severity, of_clock, of_etcd
+from quaestor_actors.core.location import ClientTls, join_address
+from quaestor_actors.errors import OperationError
+
+ANSWER_TIMEOUT_S = 2.0
+MAX_ANSWER_BYTES = 100_000
+HTTP_DATE_S = 1.0
+"""The precision of the `Date` in an HTTP answer."""
+
+
+class _Voter(NamedTuple):
+    member_id: int
+    urls: str
+    has_started: bool
+
+
+def of_endpoints(endpoints: Sequence[tuple[str, int]], tls: ClientTls | None) -> Iterator[Finding]:
+    """Yield the problems of an etcd.
+
+    Args:
+        endpoints: host and port of its servers.
+        tls: the files for the connection; None: plain text.
+    """
+    versions: dict[str, list[str]] = {}
+    voters: list[_Voter] = []
+    for host, port in endpoints:
+        where, began = join_address(host, port), time.time()
+        try:
+            connection = _connection(host, port, tls)
+            try:
+                at, version = _time_and_version(connection)
+                took_s = time.time() - began
+                voters = voters or _list_voters(connection)
+            finally:
+                connection.close()
+        except (OSError, OperationError, http.client.HTTPException) as error:
+            yield Finding(
+                check="etcd",
+                severity=Severity.ERROR,
+                what=f"etcd cannot be reached: {error}",
+                where=where,
+                remedy="start etcd there, or correct the endpoint, its TLS or the firewall in between",
+            )
+            continue
+        versions.setdefault(version, []).append(where)
+        if at is None:
+            continue
+        middle = began + took_s / 2
+        found = of_clock(middle - at, uncertainty_s=took_s / 2 + HTTP_DATE_S, where=where)
+        if found is not None:
+            yield found
+    for version, places in versions.items():
+        if (found := of_etcd(version, where=", ".join(places))) is not None:
+            yield found
+    everywhere = ", ".join(starmap(join_address, endpoints))
+    if unstarted := [each for each in voters if not each.has_started]:
+        yield from (_of_unstarted(each, where=everywhere) for each in unstarted)
+    elif voters and len(voters) % 2 == 0:
+        yield _of_even_number(len(voters), where=everywhere)
+
+
+def _connection(host: str, port: int, tls: ClientTls | None) -> http.client.HTTPConnection:
+    if tls is None:
+        return http.client.HTTPConnection(host, port, timeout=ANSWER_TIMEOUT_S)
+    return http.client.HTTPSConnection(host, port, timeout=ANSWER_TIMEOUT_S, context=client_context(**asdict(tls)))
+
+
+def _of_unstarted(member: _Voter, *, where: str) -> Finding:
+    return Finding(
+        check="etcd",
+        severity=Severity.WARNING,
+        what=f"etcd's member at {member.urls} has never started, and counts as a lost one",
+        where=where,
+        remedy=f"start it, or remove it: etcdctl member remove {member.member_id:x}",
+    )
+
+
+def _of_even_number(voters: int, *, where: str) -> Finding:
+    survived = voters // 2 - 1
+    return Finding(
+        check="etcd",
+        severity=Severity.WARNING,
+        what=f"etcd has {voters} members: it survives the loss of {survived or 'none'}, as one with {voters - 1} does",
+        where=where,
+        remedy="add a member, or remove one: etcdctl member add, etcdctl member remove",
+    )
+
+
+def _time_and_version(connection: http.client.HTTPConnection) -> tuple[float | None, str]:
+    """Return the clock and the version of a server, from an HTTP answer; the version is "" if the answer has none."""
+    connection.request("GET", "/version")
+    answer = connection.getresponse()
+    date, body = answer.getheader("Date"), answer.read(MAX_ANSWER_BYTES)
+    try:
+        at = None if date is None else parsedate_to_datetime(date).timestamp()
+    except ValueError:
+        at = None
+    try:
+        return at, str(json.loads(body)["etcdserver"])
+    except (ValueError, KeyError, TypeError):
+        # The server may be a proxy, or no etcd.
+        return at, ""
+
+
+def _list_voters(connection: http.client.HTTPConnection) -> list[_Voter]:
+    """Return the members of etcd that vote; none: this version does not say so by HTTP."""
+    try:
+        connection.request("POST", "/v3/cluster/member/list", body="{}")
+        body = connection.getresponse().read(MAX_ANSWER_BYTES)
+        voters = (each for each in json.loads(body)["members"] if not each.get("isLearner"))
+        return [_Voter(int(each["ID"]), ", ".join(each["peerURLs"]), bool(each.get("name"))) for each in voters]
+    except (OSError, http.client.HTTPException, ValueError, KeyError, TypeError, AttributeError):
+        return []

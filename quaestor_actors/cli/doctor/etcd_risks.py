@@ -1,0 +1,58 @@
+"""Risks of an etcd that works: it is open to a network, or its database is about to be full."""
+
+from __future__ import annotations
+
+import pickle
+import subprocess
+from collections.abc import Iterator, Sequence
+from itertools import starmap
+
+from quaestor_actors.core.diagnosis.problems import Finding, Severity
+from quaestor_actors.core.etcd.exposure import OPEN, REMEDY
+from quaestor_actors.core.etcd.space import Space, SpaceRules, describe_shortage
+from quaestor_actors.core.location import join_address
+from quaestor_actors.core.spec import StoreSpec
+from quaestor_actors.util import running_code
+
+TIMEOUT_S = 60.0
+
+
+def find_risks(store: StoreSpec, rules: SpaceRules | None, *, configured: Sequence[str] = ()) -> Iterator[Finding]:
+    """Ask an etcd, and yield its risks.
+
+    Args:
+        store: the etcd.
+        rules: for its space; None: that is not checked.
+        configured: the addresses that are open by the configuration; they count if none is observed.
+    """
+    where = ", ".join(starmap(join_address, store.endpoints))
+    command = running_code.build_command("quaestor_actors.adapters.etcd.observation")
+    question = pickle.dumps((store, rules))
+    try:
+        done = subprocess.run(command, input=question, capture_output=True, check=True, timeout=TIMEOUT_S)
+    except (OSError, subprocess.SubprocessError) as error:
+        output = getattr(error, "stderr", None) or b""
+        reason = output.decode(errors="replace").strip().rpartition("\n")[2] or error
+        what = f"the space and the ports of etcd were not checked: {reason}"
+        yield Finding(
+            check="etcd", severity=Severity.WARNING, what=what, where=where, remedy="correct that, and check again"
+        )
+        yield from describe_open(configured)
+        return
+    addresses, space = pickle.loads(done.stdout)  # noqa: S301 - from its own child
+    yield from describe_open(addresses or configured)
+    if space is not None and rules is not None:
+        yield from describe_space(space, describe_shortage(space, is_kept=rules.is_kept), where=where)
+
+
+def describe_open(addresses: Sequence[str]) -> Iterator[Finding]:
+    """Yield the problem if an etcd is open at some addresses."""
+    if addresses:
+        yield Finding(check="etcd", severity=Severity.WARNING, what=OPEN, where=", ".join(addresses), remedy=REMEDY)
+
+
+def describe_space(space: Space | None, shortage: tuple[str, str] | None, *, where: str) -> Iterator[Finding]:
+    """Yield the problem if the database of an etcd is full, or nearly."""
+    if space is not None and shortage is not None:
+        severity = Severity.ERROR if space.has_alarm else Severity.WARNING
+        yield Finding(check="etcd", severity=severity, what=shortage[0], where=where, remedy=shortage[1])

@@ -1,0 +1,51 @@
+"""Problems of the clients that get their services by xDS: they reject something, or ask for what nobody serves."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from quaestor_actors.actors.messages.operator import XdsClientsReply, XdsClientsRequest
+from quaestor_actors.actors.messages.view import XdsClientView
+from quaestor_actors.core.diagnosis.problems import Finding, Severity
+from quaestor_actors.errors import NotRunningError
+from quaestor_actors.operations.queries.hosts import ask_root
+
+
+def of_xds(directory: Path) -> Iterator[Finding]:
+    """Yield the problems of the clients of one cluster on this host, whose root answers, and which serves xDS."""
+    try:
+        reply = ask_root(directory, lambda request_id: XdsClientsRequest(request_id=request_id), XdsClientsReply)
+    except NotRunningError as error:
+        tree = shlex.join(("quaestor", "tree", "--cluster", directory.name))
+        yield Finding(
+            check="xds",
+            severity=Severity.ERROR,
+            what=f"a balancer does not name its xDS clients: {error}",
+            where=directory.name,
+            remedy=f"{tree} shows the balancers, with their pids",
+        )
+    else:
+        yield from of_clients(reply.clients, directory.name)
+
+
+def of_clients(clients: Iterable[XdsClientView], cluster: str) -> Iterator[Finding]:
+    """Yield one problem for each rejected resource and its reason, and for each service without a location."""
+    found: dict[tuple[Severity, str, str], list[str]] = {}
+    for client in clients:
+        for each in client.rejections:
+            what = f"rejects the {each.kind} {each.resource}, and keeps what it had before: {each.reason}"
+            command = shlex.join(("quaestor", "xds", each.resource, "--cluster", cluster))
+            remedy = f"{command} shows its version, which may be too old"
+            found.setdefault((Severity.ERROR, what, remedy), []).append(client.address)
+        for service in client.unserved:
+            what = f"asks for {service}, which no healthy member serves"
+            command = shlex.join(("quaestor", "registry", "list", "--cluster", cluster))
+            remedy = f"{command} shows the names that there are"
+            found.setdefault((Severity.WARNING, what, remedy), []).append(client.address)
+    for (severity, what, remedy), addresses in found.items():
+        who = f"the xDS client {addresses[0]}"
+        if len(addresses) > 1:
+            who += f" and {len(addresses) - 1} more: each"
+        yield Finding(check="xds", severity=severity, what=f"{who} {what}", where=cluster, remedy=remedy)

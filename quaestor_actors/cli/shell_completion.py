@@ -1,0 +1,105 @@
+"""The names that a shell completes on a command line.
+
+A shell waits for the answer, and cannot show an error: if no cluster answers there are no names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+import click
+
+from quaestor_actors.errors import QuaestorError
+
+if TYPE_CHECKING:
+    from quaestor_actors.operations.views.peers import GroupView
+
+# All other imports are in the functions: only a shell that completes names needs them.
+
+
+def _beginning(names: Iterable[str], incomplete: str) -> list[str]:
+    """Return the names that complete a word, each once; upper and lower case do not matter."""
+    return [name for name in dict.fromkeys(names) if name.lower().startswith(incomplete.lower())]
+
+
+def selector_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Return the members and agents of the running cluster."""
+    from quaestor_actors.operations.queries.hosts import fetch_status, hosts_of
+    from quaestor_actors.operations.views.status import members_in_order
+
+    try:
+        hosts = hosts_of(fetch_status(context.params.get("name")))
+    except QuaestorError:
+        return []
+    found = [
+        (member.member, host.name)
+        for host in hosts.values()
+        if host.tree is not None
+        for member in members_in_order(host.tree)
+    ]
+    agents = [member.rpartition("/")[0] for member, _ in found]
+    members = [member for member, _ in found]
+    on_hosts = [f"{member}@{host}" for member, host in found if host]
+    return _beginning((*agents, *members, *on_hosts), incomplete)
+
+
+def subject_names(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Return the members, agents and services of the running cluster, and groups of services with their members."""
+    groups = _groups()
+    names = [group.group for group in groups]
+    names += [f"{group.group}/{peer.identifier}" for group in groups for peer in group.peers]
+    of_cluster = selector_names(context, parameter, incomplete)
+    # Without a cluster, the second question would only take time.
+    services = service_names(context, parameter, incomplete) if of_cluster else []
+    return list(dict.fromkeys((*of_cluster, *services, *_beginning(names, incomplete))))
+
+
+def group_names(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Return the groups that services here have joined."""
+    return list(dict.fromkeys(each.group for each in _groups() if each.group.startswith(incomplete)))
+
+
+def peer_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Return the members that can lead the group on the command line next."""
+    from quaestor_actors.operations.views.peers import FOLLOWS
+
+    return [
+        peer.identifier
+        for group in _groups()
+        if group.group == context.params.get("group")
+        for peer in group.peers
+        if peer.role == FOLLOWS and peer.identifier.startswith(incomplete)
+    ]
+
+
+def _groups() -> tuple[GroupView, ...]:
+    from quaestor_actors.operations.queries.peers import ask_groups
+
+    try:
+        return ask_groups()
+    except QuaestorError:
+        return ()
+
+
+def agent_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Return the agents of the running cluster on this host."""
+    from quaestor_actors.operations.queries.hosts import fetch_here
+
+    try:
+        tree = fetch_here(context.params.get("name")).tree
+    except QuaestorError:
+        return []
+    return _beginning((agent.agent for agent in tree.agents), incomplete)
+
+
+def service_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Return the services that the balancers of the running cluster know."""
+    from quaestor_actors.operations.queries.hosts import running_cluster
+    from quaestor_actors.operations.queries.registry import ask_contents
+
+    try:
+        entries = ask_contents(running_cluster(context.params.get("name"))).entries
+    except QuaestorError:
+        return []
+    return _beginning((entry.location.service_name for entry in entries), incomplete)

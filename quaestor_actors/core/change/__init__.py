@@ -1,1 +1,0 @@
-"""A change of the configuration as one transaction: its plan, what runs meanwhile, and its progress."""

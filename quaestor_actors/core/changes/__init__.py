@@ -1,0 +1,1 @@
+"""Changes of the configuration: their differences, plan, steps, verdict and history."""

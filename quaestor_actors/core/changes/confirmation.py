@@ -1,0 +1,45 @@
+"""Whether a plan is still the one that an operator has confirmed.
+
+The digest of a plan has two parts, with a hyphen between them. The first stands for the new configuration alone. The
+digests of several hosts are joined with dots, in the order in which the hosts change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from hashlib import sha256
+
+from quaestor_actors.core.changes.plan import Plan
+
+
+def digest_plan(plan: Plan) -> str:
+    """Return the digest of a plan. A host of an earlier version sends none, so its actions stand for the plan."""
+    return plan.digest or f"actions-{sha256(repr(plan.actions).encode()).hexdigest()[:12]}"
+
+
+def join_digests(plans: Iterable[Plan]) -> str:
+    """Return one digest for the plans of several hosts."""
+    return ".".join(map(digest_plan, plans))
+
+
+def split_digest(digest: str) -> list[str]:
+    """Return the digest of each host."""
+    return digest.split(".")
+
+
+def is_same_configuration(plan: Plan, other: Plan) -> bool:
+    """Return whether two plans lead to the same files, secrets and release, as far as their hosts can tell."""
+    return bool(plan.digest) and plan.digest.partition("-")[0] == other.digest.partition("-")[0]
+
+
+def find_difference(plan: Plan, confirmed: str) -> str:
+    """Return why a digest does not confirm a plan, for people; empty: it does.
+
+    A digest also confirms an empty plan for the same configuration: the cluster has begun that very change already.
+    """
+    current = digest_plan(plan)
+    if current.partition("-")[0] != confirmed.partition("-")[0]:
+        return "it was made for other files, other secrets or another release"
+    if plan.actions and current != confirmed:
+        return "the configuration in force or the members are not as they were"
+    return ""

@@ -1,0 +1,74 @@
+"""What a cluster runs between the start of a change and its commit: everything that either configuration needs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from quaestor_actors.core.changes.verdict import Change
+from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
+
+
+def merge(new: ClusterSpec, change: Change | None) -> ClusterSpec:
+    """Return the specification that runs now. Additions are in it; what stops or replaces anything else is not yet.
+
+    An agent has its new values here. Its supervisor gets the last good ones, too: see `core.agent.trial`.
+    """
+    if change is None or (old := change.former) is None:
+        return new
+    before, after = by_type(old.agents), by_type(new.agents)
+    agents = (_merge_agent(before.get(name), after.get(name)) for name in after | before)
+    actors = {actor.name: actor for actor in (*new.actors, *old.actors)}
+    return replace(
+        new,
+        agents=tuple(agent for agent in agents if agent is not None),
+        actors=tuple(actors.values()),
+        static_agents=tuple(by_type((*new.static_agents, *old.static_agents)).values()),
+        balancer=new.balancer if _is_needed(old.balancer, new.balancer) else old.balancer,
+        stores=new.stores or old.stores,
+        metrics=old.metrics or new.metrics,
+        api=old.api or new.api,
+        notify=old.notify or new.notify,
+        auto_shutdown=old.auto_shutdown,
+    )
+
+
+def by_type(agents: Iterable[AgentSpec]) -> dict[str, AgentSpec]:
+    """Return agents by their types, in their order."""
+    return {agent.agent_type: agent for agent in agents}
+
+
+def waits_for_commit(old: AgentSpec | None, new: AgentSpec) -> bool:
+    """Return whether an agent changes without a trial, at the commit. A job's next run may be a month away."""
+    if new.job is not None or old is None:
+        return new.job is not None
+    is_pinned = old.floating is not None and new.floating is None
+    return old.job is not None or is_pinned or old.is_builtin_balancer != new.is_builtin_balancer
+
+
+def _merge_agent(old: AgentSpec | None, new: AgentSpec | None) -> AgentSpec | None:
+    if new is None or waits_for_commit(old, new):
+        return old
+    if old is None:
+        # Its failure fails the change, and must not end the cluster.
+        return replace(new, essential=False, significant=False)
+    is_fewer = old.floating is not None and old.process_count > new.process_count
+    return replace(
+        new,
+        process_count=old.process_count if is_fewer else new.process_count,
+        floating=old.floating if is_fewer else new.floating,
+        # The steps keep the new order. Meanwhile no old process waits for anything new.
+        depends_on=tuple(each for each in new.depends_on if each in old.depends_on),
+        recycling=replace(new.recycling, interval_s=old.recycling.interval_s, memory_bytes=old.recycling.memory_bytes),
+        essential=False if new != old else old.essential,
+        significant=old.significant and new.significant,
+        exclude_from_registry=old.exclude_from_registry and new.exclude_from_registry,
+    )
+
+
+def _is_needed(old: BalancerSpec | None, new: BalancerSpec | None) -> bool:
+    """Return whether new members may need the new balancer to serve, or to be offered."""
+    if old is None or new is None:
+        return old is None
+    is_added = new.dns not in {None, old.dns} or new.xds not in {None, old.xds}
+    return is_added or (old.certificate, old.ca_certificate_file) != (new.certificate, new.ca_certificate_file)

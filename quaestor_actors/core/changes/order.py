@@ -1,0 +1,82 @@
+"""The order of a change: one-off steps first, then agents that lose nothing by a trial, then those that must stop."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from enum import IntEnum
+from graphlib import TopologicalSorter
+
+from quaestor_actors.core.changes.conflicts import Conflict
+from quaestor_actors.core.changes.verdict import ChangeStep, StepKind
+from quaestor_actors.core.spec import AgentSpec
+
+
+class Risk(IntEnum):
+    """What the trial of an agent costs clients. Agents with a lower one come first."""
+
+    ONE_OFF = 0
+    NONE = 1
+    GAP = 2
+
+
+def order_steps(
+    agents: Mapping[str, AgentSpec],
+    risks: Mapping[str, Risk],
+    replaced: AbstractSet[str],
+    conflicts: Sequence[Conflict],
+) -> tuple[ChangeStep, ...]:
+    """Return the steps before the commit. An agent comes after all that it depends on, also through unchanged ones.
+
+    Args:
+        agents: all of the new configuration.
+        risks: of those that have something to prove.
+        replaced: those of them whose members get other processes.
+        conflicts: the members that stop early.
+    """
+    graph = build_graph(agents)
+    urgent = add_dependencies(graph, [name for name, risk in risks.items() if risk is Risk.ONE_OFF])
+    proofs = [
+        ChangeStep(
+            kind=StepKind.RUN if risks[names[0]] is Risk.ONE_OFF else StepKind.PROVE,
+            agents=names,
+            released=tuple(dict.fromkeys(each.member for each in conflicts if each.agent in names)),
+        )
+        for names in _group(graph, {name: (name not in urgent, risk) for name, risk in risks.items()})
+    ]
+    replacements = _group(graph, {name: (False, risks[name]) for name in replaced})
+    return (*proofs, *(ChangeStep(kind=StepKind.REPLACE, agents=names) for names in replacements))
+
+
+def build_graph(agents: Mapping[str, AgentSpec]) -> dict[str, list[str]]:
+    """Return the dependencies of each agent among these agents."""
+    return {name: [other for other, _ in agent.depends_on if other in agents] for name, agent in agents.items()}
+
+
+def add_dependencies(graph: Mapping[str, list[str]], names: list[str]) -> set[str]:
+    """Return some agents with all that they depend on, also through others."""
+    found, left = set(names), list(names)
+    while left:
+        new = set(graph[left.pop()]) - found
+        found |= new
+        left += new
+    return found
+
+
+def _group(graph: Mapping[str, list[str]], ranks: Mapping[str, tuple[bool, Risk]]) -> Iterator[tuple[str, ...]]:
+    """Yield the agents with a rank that go together: of all whose dependencies are done, those with the lowest."""
+    places = {name: place for place, name in enumerate(graph)}
+    sorter = TopologicalSorter(graph)
+    sorter.prepare()
+    ready: dict[tuple[bool, Risk], list[str]] = {}
+    while sorter.is_active():
+        while found := sorter.get_ready():
+            for name in found:
+                if name in ranks:
+                    ready.setdefault(ranks[name], []).append(name)
+                else:
+                    sorter.done(name)
+        if ready:
+            names = ready.pop(min(ready))
+            yield tuple(sorted(names, key=places.__getitem__))
+            sorter.done(*names)

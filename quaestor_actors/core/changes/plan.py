@@ -1,0 +1,335 @@
+"""The changes that a new specification makes in a running cluster, or why the cluster refuses it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from quaestor_actors.core.agent.launch import STARTED_WITH, fingerprints
+from quaestor_actors.core.changes.differences import Change, described, differences, ranges
+from quaestor_actors.core.crossing import Crossing
+from quaestor_actors.core.etcd.agent import find_etcd_agent, find_kept_etcd, has_other_members, read_flags
+from quaestor_actors.core.etcd.majority import majority_of, names
+from quaestor_actors.core.location import ClientTls
+from quaestor_actors.core.restart import Strategy
+from quaestor_actors.core.spec import ActorSpec, AgentSpec, BalancerSpec, ClusterSpec, ShutdownAction
+from quaestor_actors.core.tree.user_actor_hosts import actors_here
+
+_FIXED: Final = {
+    "host": "the name of this host",
+    "hosts": "hosts",
+    "allowed_networks": "allowedNetworks",
+    "cookie_file": "cookieFile",
+}
+"""Settings that cannot change while the cluster runs: their fields, and their names for people."""
+
+CANARY: Final = "canary"
+"""The subject of the action that gives the configuration on trial another number of canaries."""
+
+_LISTED: Final = 3
+"""As many members that change alike have a line for each."""
+
+_WHY_FIXED: Final = "its actors were started with that; stop it on this host, and start it again"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Action(Crossing):
+    """One change."""
+
+    subject: str
+    """An agent, a member, a user actor, the balancer, the registry or the cluster."""
+    verb: str
+    """`start`, `stop`, `replace` (another process in its place), or `change` (nothing stops)."""
+    detail: str
+    """The reason, for people: the values that change. It goes into logs, so it contains no secrets."""
+    changes: tuple[Change, ...] = ()
+    """The same for programs, complete, and without secrets, too."""
+    step: int = 0
+    """The step of the change in which it begins, from 1; 0: it happens at once."""
+    effect: str = ""
+    """What clients or data notice of it, for people."""
+    has_gap: bool = False
+    """A process that serves stops before the next one serves."""
+
+    def __str__(self) -> str:
+        """Return a line for people."""
+        remarks = ": ".join(filter(None, (f"step {self.step}" if self.step else "", self.effect)))
+        return f"{self.verb:8} {self.subject}: {self.detail}{f' ({remarks})' if remarks else ''}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan(Crossing):
+    """All changes, or why the cluster refuses them."""
+
+    actions: tuple[Action, ...] = ()
+    refusal: str | None = None
+    """None: the cluster can carry out the plan."""
+    steps: tuple[str, ...] = ()
+    """The steps in their order, for people; none: all actions happen at once."""
+    digest: str = ""
+    """Stands for both configurations and all actions; empty: the host is of an earlier version."""
+
+
+def diff(old: ClusterSpec, new: ClusterSpec) -> Plan:
+    """Return the changes from one specification to another."""
+    if (refusal := _refusal(old, new)) is not None:
+        return Plan(refusal=refusal)
+    new = in_former_order(old, new)
+    actions = []
+    settings = differences(old, new, without={"agents", "actors", "balancer", "static_agents", "stores"})
+    if settings := (*settings, *_order_of_agents(old, new)):
+        actions.append(_changing(new.name, "change", settings))
+    before = {agent.agent_type: agent for agent in old.agents if not agent.is_builtin_balancer}
+    after = {agent.agent_type: agent for agent in new.agents if not agent.is_builtin_balancer}
+    for name, agent in before.items():
+        actions.extend(_removed(agent) if name not in after else _kept(agent, after[name]))
+    for name, agent in after.items():
+        if name not in before:
+            actions.append(Action(subject=name, verb="start", detail=f"{_count(agent)}, added"))
+    actions.extend(_actors(actors_here(old), actors_here(new)))
+    actions.extend(_balancer(old.balancer, new.balancer))
+    if old.stores != new.stores:
+        actions.append(_changing("registry", "replace", differences(old, new, only={"stores"})))
+    if old.static_agents != new.static_agents:
+        changes = differences(old, new, only={"static_agents"})
+        actions.append(_changing("registry", "change", changes, why="the services outside of the cluster"))
+    return Plan(actions=tuple(actions))
+
+
+def in_former_order(old: ClusterSpec, new: ClusterSpec) -> ClusterSpec:
+    """Return the new specification, where the same variables and limits of an agent have the order of the old one.
+
+    The order is part of a member's fingerprint, but no reason to replace the member.
+    """
+    former = {agent.agent_type: agent for agent in old.agents}
+    return replace(new, agents=tuple(_in_order_of(former.get(agent.agent_type, agent), agent) for agent in new.agents))
+
+
+def _in_order_of(old: AgentSpec, new: AgentSpec) -> AgentSpec:
+    environment = old.environment if dict(old.environment) == dict(new.environment) else new.environment
+    return replace(
+        new, environment=environment, rlimits=old.rlimits if dict(old.rlimits) == dict(new.rlimits) else new.rlimits
+    )
+
+
+def summed_up(actions: Iterable[Action]) -> tuple[Action, ...]:
+    """Return actions for people: one for all members of an agent that change alike, if there are more than a few."""
+    alike: dict[tuple[str, str, str, str], list[Action]] = {}
+    for action in actions:
+        agent, _, number = action.subject.rpartition("/")
+        alike.setdefault((agent or number, action.verb, action.detail, action.effect), []).append(action)
+    return tuple(
+        each
+        for (agent, *_), group in alike.items()
+        for each in ([_of_members(agent, group)] if len(group) > _LISTED else group)
+    )
+
+
+def _of_members(agent: str, group: Sequence[Action]) -> Action:
+    numbers = ranges(sorted(int(action.subject.rpartition("/")[2]) for action in group))
+    return replace(group[0], subject=f"{agent}/{numbers} ({len(group)} members)")
+
+
+def former_agents(old: ClusterSpec, new: ClusterSpec, former: Iterable[AgentSpec] = ()) -> tuple[AgentSpec, ...]:
+    """Return the agents that are no longer configured. Their members end whatever `clusterShutdownAction` says.
+
+    Args:
+        old: the former specification.
+        new: the present specification.
+        former: the result of this function for the change before.
+    """
+    known = {each.agent_type: each for each in (*former, *old.agents) if not each.is_builtin_balancer}
+    for each in new.agents:
+        known.pop(each.agent_type, None)
+    return tuple(replace(each, shutdown_action=ShutdownAction.KILL) for each in known.values())
+
+
+def without_survivors(spec: ClusterSpec) -> ClusterSpec:
+    """Return the specification in which every member ends with the cluster."""
+    agents = tuple(replace(each, shutdown_action=ShutdownAction.KILL) for each in spec.agents)
+    return replace(spec, agents=agents)
+
+
+def _refusal(old: ClusterSpec, new: ClusterSpec) -> str | None:
+    """Return why a running cluster cannot change to a specification; None: it can."""
+    if old.name != new.name:
+        return f"the cluster is called {old.name!r}, and its name cannot change to {new.name!r} while it runs"
+    if not lacks_nothing_new(old, new):
+        return "; ".join(new.lacks)
+    before, after = _without_capabilities(old), _without_capabilities(new)
+    if fixed := [name for field, name in _FIXED.items() if getattr(before, field) != getattr(after, field)]:
+        return f"{' and '.join(fixed)} cannot change while the cluster runs, as {_WHY_FIXED}"
+    if old.hosts and _floats(old) and _floats(new) and _is_another_store(old, new):
+        return (
+            "etcd cannot change while members float, as hosts with different etcds would run the same members; "
+            "stop the cluster on all hosts, or keep an endpoint of the old etcd"
+        )
+    return _refuse_other_data(old, new) or _refuse_other_etcd_hosts(old, new)
+
+
+def _refuse_other_data(old: ClusterSpec, new: ClusterSpec) -> str | None:
+    """Refuse to give the only member of the cluster's etcd another data directory, in which it would begin empty."""
+    before, after = find_etcd_agent(old), find_etcd_agent(new)
+    if before is None or after is None or not (before.process_count and after.process_count):
+        return None
+    is_kept = find_kept_etcd(old) is not None or find_kept_etcd(new) is not None
+    first, second = (read_flags(each).get("data-dir", "default.etcd") for each in (before, after))
+    if not is_kept or has_other_members(before) or first == second:
+        return None
+    return (
+        f"etcd has its data in {first}, and would continue with {second}; keep the directory in dataDirectory, or run "
+        "`quaestor down --members`, move the directory, and start the cluster again"
+    )
+
+
+def _refuse_other_etcd_hosts(old: ClusterSpec, new: ClusterSpec) -> str | None:
+    """Refuse to stop so many members of the cluster's etcd that the rest cannot pass the data on."""
+    before, after = (() if (agent := find_etcd_agent(spec)) is None else agent.hosts for spec in (old, new))
+    staying = [host for host in before if host in after]
+    if not before or not after or len(staying) >= majority_of(len(before)):
+        return None
+    return (
+        f"etcd on {names(before)} would lose its majority, and {names(after)} could not continue with its data; "
+        "first add hosts to its list, then remove one at a time (docs/etcd.md#etcd-on-several-hosts)"
+    )
+
+
+def _without_capabilities(spec: ClusterSpec) -> ClusterSpec:
+    # No process was started with them: they only decide on which hosts user actors run.
+    return replace(spec, hosts=tuple(replace(host, capabilities=()) for host in spec.hosts))
+
+
+def _floats(spec: ClusterSpec) -> bool:
+    return any(agent.floating is not None for agent in spec.agents)
+
+
+def _is_another_store(old: ClusterSpec, new: ClusterSpec) -> bool:
+    before, after = ({endpoint for store in spec.stores[:1] for endpoint in store.endpoints} for spec in (old, new))
+    return not before & after
+
+
+def _count(agent: AgentSpec) -> str:
+    if agent.job is not None:
+        return f"a job, with the schedule {agent.job.schedule or 'manual'}"
+    members = "1 member" if agent.process_count == 1 else f"{agent.process_count} members"
+    return members if agent.floating is None else f"{members} on all hosts together"
+
+
+def _removed(agent: AgentSpec) -> list[Action]:
+    return [Action(subject=agent.agent_type, verb="stop", detail=f"{_count(agent)}, no longer configured")]
+
+
+def _kept(old: AgentSpec, new: AgentSpec) -> list[Action]:
+    if old.floating is not None and new.floating is not None:
+        # The coordinator decides which members run here; only the highest number comes from the configuration.
+        numbers = tuple(number for number in old.numbers or () if number <= new.process_count)
+        new = replace(new, numbers=numbers, tokens=tuple(token for each in numbers if (token := old.token(each))))
+    before, after = fingerprints(old), fingerprints(new)
+    # The count of a floating agent is part of `floating`.
+    count = differences(old, new, only={"process_count"} if new.floating is None else ())
+    ports, started_with = differences(old, new, only={"ports"}), differences(old, new, only=STARTED_WITH - {"ports"})
+    settings = differences(old, new, without=STARTED_WITH | {"process_count"})
+    replaced = [
+        _changing(
+            name,
+            "replace" if new.job is None else "change",
+            (*started_with, *(ports if _port(old, number) != _port(new, number) else ())),
+        )
+        for name, number in new.members.items()
+        if name in before and before[name] != after[name]
+    ]
+    actions = [_changing(name, "stop", count, why="no longer configured") for name in before if name not in after]
+    actions += [_changing(name, "start", count, why="added") for name in after if name not in before]
+    if not replaced:
+        # Members that start later, by hand or after a move to this host, start with the new values.
+        settings = (*started_with, *(() if actions else ports), *settings)
+    actions += replaced
+    if settings:
+        actions.append(_changing(new.agent_type, "change", settings))
+    return actions
+
+
+def _port(agent: AgentSpec, number: int) -> int | None:
+    return agent.ports[number - 1] if agent.ports else None
+
+
+def _order_of_agents(old: ClusterSpec, new: ClusterSpec) -> tuple[Change, ...]:
+    """Return the change of the order in which agents restart with each other, if it matters."""
+    before, after = ([agent.agent_type for agent in spec.agents] for spec in (old, new))
+    orders = tuple(name for name in before if name in after), tuple(name for name in after if name in before)
+    return () if new.strategy is not Strategy.REST_FOR_ONE or orders[0] == orders[1] else (("agents", *orders),)
+
+
+def _changing(subject: str, verb: str, changes: tuple[Change, ...], *, why: str = "") -> Action:
+    detail = "; ".join(filter(None, (why, described(changes))))
+    return Action(subject=subject, verb=verb, detail=detail, changes=changes)
+
+
+def _actors(old: Mapping[str, ActorSpec], new: Mapping[str, ActorSpec]) -> list[Action]:
+    actions = [
+        Action(subject=name, verb="stop", detail="actor, no longer configured here") for name in old if name not in new
+    ]
+    for name, actor in new.items():
+        if name not in old:
+            actions.append(Action(subject=name, verb="start", detail="actor, added"))
+        elif changes := differences(old[name], actor):
+            verb = "change" if actor.made_of == old[name].made_of else "replace"
+            action = _changing(name, verb, changes)
+            actions.append(replace(action, detail=f"actor, {action.detail}"))
+    return actions
+
+
+def _balancer(old: BalancerSpec | None, new: BalancerSpec | None) -> list[Action]:
+    if old == new:
+        return []
+    if new is None:
+        return [Action(subject="balancer", verb="stop", detail="no longer configured")]
+    if old is None:
+        return [Action(subject="balancer", verb="start", detail="added")]
+    return [_changing("balancer", "replace", differences(old, new))]
+
+
+def lacks_nothing_new(running: ClusterSpec, changed: ClusterSpec) -> bool:
+    """Return whether everything that this machine lacks is part of the running configuration, too.
+
+    A typing error in a changed file must not reach the running cluster. But a disk that is not mounted must not prevent
+    all other changes.
+
+    Args:
+        running: the specification of the running cluster.
+        changed: the new specification. Its field `lacks` lists the files, programs and users that are missing.
+    """
+    known = set(_outside_names(running))
+    programs = {agent.executable for agent in running.agents}
+    fresh = {name for name in _outside_names(changed) if name not in known}
+    for agent in changed.agents:
+        # A program that is configured without a path may be in any of these places.
+        if not programs & {agent.executable, *agent.places}:
+            fresh |= {name for name in (agent.executable, *agent.places) if name is not None}
+    return not any(name in complaint for complaint in changed.lacks for name in fresh)
+
+
+def _outside_names(spec: ClusterSpec) -> Iterator[str]:
+    """Yield the files, folders, users and modules that a specification names, but no programs of agents."""
+    found: list[str | None] = []
+    for agent in (*spec.agents, *spec.static_agents):
+        found += _files_of_agent(agent)
+    for store in spec.stores:
+        found += [store.password_file, *_tls_files(store.tls)]
+    if (balancer := spec.balancer) is not None:
+        found += [balancer.certificate, balancer.private_key_file, balancer.ca_certificate_file]
+    if spec.api is not None:
+        found += [spec.api.tokens_file, spec.api.certificate, spec.api.private_key_file]
+    found += [actor.class_name.partition(":")[0] for actor in spec.actors]
+    found += [name for each in spec.notify for name in (each.secrets_file, *each.program[:1])]
+    yield from (name for name in found if name is not None)
+
+
+def _files_of_agent(agent: AgentSpec) -> list[str | None]:
+    user = None if agent.user is None else f"'{agent.user}'"
+    return [agent.working_directory, agent.missing_env_file, user, *_tls_files(agent.tls)]
+
+
+def _tls_files(tls: ClientTls) -> list[str | None]:
+    return [tls.ca_certificate_file, tls.client_certificate, tls.client_private_key_file]

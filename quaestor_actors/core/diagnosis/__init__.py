@@ -1,0 +1,1 @@
+"""Known problems of a cluster and its members, and their remedies."""

@@ -1,0 +1,1 @@
+"""Finds secrets, and masks them in configurations and in the output of programs."""

@@ -1,0 +1,179 @@
+"""Decides which values of an `envFile` are secrets, and which of their parts are secrets of their own.
+
+A value is a secret unless it is plainly harmless. A mask over `production` would only hide the cause of an error.
+"""
+
+from __future__ import annotations
+
+import binascii
+import json
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final
+from urllib.parse import unquote
+
+from quaestor_actors.core.secrets.configuration_masking import is_secret
+
+SHORTEST: Final = 6
+"""A shorter value is a secret only under a telling name, and is masked only as a whole word."""
+SHORTEST_PASSWORD: Final = 3
+"""Masks over still shorter values would make a line unreadable."""
+
+_TELLING: Final = re.compile(
+    r"hook|private|mnemonic|licen[cs]e|(?<![a-z])(?:pin|t?otp|seed|psk|keys)(?![a-z])", re.IGNORECASE
+)
+"""Further names that tell a secret. A configuration's keys have other meanings for these words."""
+_DESCRIBING: Final = re.compile(
+    r"(?:^|[_.-]|^PG)(?:env|environment|stage|mode|profiles?|active|level|format|host|hostname|hosts|domain|server|addr"
+    r"|address|region|zone|tz|timezone|lang|locale|user|username|name|db|database|schema|bucket|queue|version|driver"
+    r"|adapter|engine|backend|module|file|path|dir|directory|home|root)$",
+    re.IGNORECASE,
+)
+"""Names of settings. Ordinary words are harmless as their values."""
+_QUALITY: Final = re.compile(
+    r"[_.-](?:mode|type|class|method|algorithm|provider|realm|prefix|header|connection|disk|timeout|interval|lifetime"
+    r"|expiry|expiration|ms|seconds|minutes|hours|days|bytes)$",
+    re.IGNORECASE,
+)
+"""Names of settings whatever stands before them, as `AUTH_MODE`. Words and numbers are harmless as their values."""
+_SWITCH: Final = re.compile(r"true|false|yes|no|on|off|none|null|(?:en|dis)abled?", re.IGNORECASE)
+_COMMON: Final = re.compile(
+    r"production|development|staging|testing|preview|sandbox|release|default|standard|require[d]?|prefer|always"
+    r"|verbose|notice|warning|critical|information|console|stdout|stderr|postgres(?:ql)?|sqlite3?|[a-z]{2}_[a-z]{2}"
+    r"|(?:c|[a-z]{2}_[a-z]{2})\.utf-?8|(?:africa|america|asia|australia|europe|pacific|etc)/[a-z_]+"
+    r"|(?:localhost|\d{1,3}(?:\.\d{1,3}){3}|\[::1?\])?(?::\d{1,5})?|\d{1,5}(?:\.\d{1,3})?(?:ms|[smhd]|[kmg]i?b?)?",
+    re.IGNORECASE,
+)
+_WORD: Final = r"(?:[A-Z]?[a-z]{1,15}+\d{0,4}+|[A-Z]{1,5}+|[a-z0-9]{1,5}+)(?![A-Za-z0-9])"
+_WORDS: Final = re.compile(rf"[./~]*+{_WORD}(?:[-_.,:/ ]++{_WORD})*+/?")
+_PATH: Final = re.compile(r"(?:~|\.{1,2})?/|[\w./-]+\.(?:ya?ml|json|toml|ini|conf|log|pem|crt|db|sock|txt|py|js)$")
+_LOWER_CASE_PATH: Final = re.compile(r"(?:/[._-]*+[a-z0-9]{1,11}+(?:[._-]++[a-z0-9]{1,11}+)*+[._-]*+){2,}+/?")
+"""Its names need not be words, as those of temporary directories. They are too short for tokens."""
+_ADDRESS: Final = re.compile(
+    r"(?:jdbc:)?(?P<scheme>[a-z][a-z0-9+]*+)://(?P<host>[a-z0-9_.,:\[\]-]*+)(?P<path>/[^?#@]*+)?", re.ASCII
+)
+_USUAL_ROUTE: Final = re.compile(r"(?:/(?:api|v\d+|graphql|health|metrics))*/?")
+
+_LOGIN: Final = re.compile(r"(?:://|^)(?P<user>[^\s:/]*+):(?!//)(?P<password>\S+)@|://(?P<token>[^\s:/@]++)@")
+_PAIR: Final = re.compile(r"[^\s:/]++:(?!//)(?!\d{1,5}$)(?P<password>\S++)")
+_URL: Final = re.compile(r"://(?:[^\s/]*@)?[^\s/?#]*+")
+_ROUTE: Final = re.compile(r"https?://[^\s/?#]*+(?P<route>(?P<path>[^\s?#]*+)\S*+)")
+_ASSIGNMENT: Final = re.compile(r"(?<![\w.-])(?P<name>[\w.-]++)\s*+(?:=|:\s)\s*+")
+_VALUE: Final = re.compile(r"""'((?:\\.|[^'\\])*+)'|"([^"]*+)"|\{((?:[^}]|\}\})*+)\}|([^\s;&]++)""")
+_OPTION: Final = re.compile(r"(?<!\S)(?P<name>--?[\w.-]++|Bearer|Basic|Token) ++(?P<value>[^\s-]\S*+)")
+_IN_PIECE: Final = r"""[^\s,;:&=/?#@"'()]"""
+_PIECE: Final = re.compile(rf"(?<!{_IN_PIECE})(?![A-Za-z]++=[^\s=,;&]){_IN_PIECE}{{8,}}")
+"""A long word that is not the name of a setting, as `AccountName` in a connection string is."""
+
+
+def select_secrets(variables: Iterable[tuple[str, str]]) -> frozenset[str]:
+    """Return the values to mask among some variables, each of which is a name and a value."""
+    return frozenset(value for name, value in variables if not _is_harmless(name, value.strip()))
+
+
+def select_credentials(variables: Iterable[tuple[str, str]], arguments: Sequence[str] = ()) -> frozenset[str]:
+    """Return the evident secrets among settings that are not meant to be secret, such as a whole environment."""
+    found = set(_find_named(" ".join(arguments)))
+    for name, value in (*variables, *(("", argument) for argument in arguments)):
+        if _tells_secret(name) and name not in {"PWD", "OLDPWD"}:
+            found.add(value)
+        elif "@" in value:
+            found.update(_find_passwords(value))
+    return frozenset(found)
+
+
+def split_secret(secret: str) -> set[str]:
+    """Return a secret and those of its parts that a program may print alone, such as the password of a URL."""
+    parts = {secret, secret.strip(), *_find_parts(secret.strip())}
+    for value in _find_in_json(secret):
+        parts |= {value, *_find_parts(value)}
+    parts |= {unquote(part, errors="surrogateescape") for part in parts}
+    return {part for part in parts if len(part.strip()) >= SHORTEST_PASSWORD and not _SWITCH.fullmatch(part)}
+
+
+def _tells_secret(name: str) -> bool:
+    return is_secret(name) or _TELLING.search(name) is not None
+
+
+def _is_harmless(name: str, value: str) -> bool:
+    if len(value) < SHORTEST_PASSWORD or _SWITCH.fullmatch(value):
+        return True
+    if _QUALITY.search(name) and (value.isdecimal() or _WORDS.fullmatch(value)) and not _PAIR.fullmatch(value):
+        return True
+    if _tells_secret(name):
+        return False
+    if len(value) < SHORTEST or _COMMON.fullmatch(value) or _LOWER_CASE_PATH.fullmatch(value):
+        return True
+    if all(addresses := [_ADDRESS.fullmatch(each) for each in re.split(r", ?(?=[a-z]++://)", value)]):
+        return all(_is_plain_address(each) for each in addresses if each)
+    is_setting = _DESCRIBING.search(name) or _PATH.match(value)
+    return bool(is_setting and _WORDS.fullmatch(value) and not _PAIR.fullmatch(value))
+
+
+def _is_plain_address(address: re.Match[str]) -> bool:
+    # The path of a webhook is its password, also if it is made of words.
+    usual = _USUAL_ROUTE if address["scheme"].startswith(("http", "ws")) else _WORDS
+    host, path = address["host"], address["path"]
+    return bool((not host or _WORDS.fullmatch(host)) and (not path or usual.fullmatch(path)))
+
+
+def _find_parts(secret: str) -> Iterator[str]:
+    lines = [line.strip() for line in secret.splitlines()]
+    yield from (line for line in lines if len(line) >= SHORTEST)
+    for line in lines:
+        yield from _find_passwords(line)
+        yield from _find_named(line)
+        for found in _ROUTE.finditer(line):
+            last = found["path"].rstrip("/").rpartition("/")[2]
+            routes = (found["route"], found["path"], last) if not _USUAL_ROUTE.fullmatch(found["path"]) else ()
+            yield from (each for each in routes if len(each) >= 2 * SHORTEST)
+        # Tokens in a list, a path or a query. A host is no secret, and errors about it must stay readable.
+        yield from (piece for piece in _PIECE.findall(_URL.sub(" ", line)) if not _WORDS.fullmatch(piece.strip("-")))
+
+
+def _find_passwords(line: str) -> Iterator[str]:
+    """Yield the passwords of `scheme://user:password@host`, `user:password@host` and `user:password`."""
+    # A password may contain a comma, and a comma may separate addresses.
+    for address in {line, *re.split(r"[,;](?=\w+://)", line)}:
+        for found in _LOGIN.finditer(address):
+            if found["token"] is not None:
+                yield from select_secrets([("user", found["token"])])
+                continue
+            yield from (found["password"], *found["password"].split("@"))
+            yield from select_secrets([("user", found["user"])])
+            # A library that finds the end of the host too early takes the password's beginning for a port.
+            yield re.split(r"[/?#]", found["password"])[0]
+    if "@" not in line and (pair := _PAIR.fullmatch(line)) is not None:
+        yield pair["password"]
+
+
+def _find_named(line: str) -> Iterator[str]:
+    """Yield the values after telling names, as in a query, a connection string, options or a header."""
+    at = 0
+    while (found := _ASSIGNMENT.search(line, at)) is not None:
+        at = found.end()
+        if _tells_secret(found["name"]) and (written := _VALUE.match(line, at)) is not None:
+            at, value = written.end(), written[written.lastindex or 0]
+            yield from (value, value.partition(",")[0], value.replace("}}", "}"))
+    for setting in line.split(";") if ";" in line else ():
+        name, _, value = setting.partition("=")
+        if _tells_secret(name):
+            yield value.strip()
+    for found in _OPTION.finditer(line):
+        if found["name"] == "Basic":
+            yield found["value"]
+            with suppress(ValueError):
+                yield binascii.a2b_base64(found["value"]).decode().partition(":")[2]
+        elif _tells_secret(found["name"]):
+            yield found["value"]
+
+
+def _find_in_json(secret: str) -> frozenset[str]:
+    """Return the secrets in a document, such as the key of a service account."""
+    fields: list[tuple[str, object]] = []
+    if secret.lstrip().startswith(("{", "[")):
+        with suppress(ValueError, RecursionError):
+            json.loads(secret, object_pairs_hook=fields.extend)
+    texts = [(name, value) for name, value in fields if isinstance(value, str)]
+    return select_secrets((name, value) for name, value in texts if _tells_secret(name) or not _WORDS.fullmatch(value))

@@ -1,0 +1,1 @@
+"""What puts a running cluster together: the launcher, and the root actor."""

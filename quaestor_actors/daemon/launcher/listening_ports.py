@@ -1,0 +1,117 @@
+"""A check of the ports that a cluster will listen on, before it starts anything."""
+
+from __future__ import annotations
+
+import errno
+import socket
+import time
+from collections.abc import Iterator
+
+from quaestor_actors.core.spec import BalancerSpec, ClusterSpec
+from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.transport.host_endpoint import HostEndpoint
+from quaestor_actors.util import ports
+
+DRAINING_S = 1.0
+"""How long a balancer may still hold a port that it has just given up."""
+
+
+def check_ports(spec: ClusterSpec, endpoint: HostEndpoint, patience_s: float) -> None:
+    """Check that the ports of the actors, of the balancer, of xds and dns, of the metrics and of the API are free.
+
+    Args:
+        spec: of the cluster.
+        endpoint: of this host.
+        patience_s: how long a predecessor may still hold the ports.
+
+    Raises:
+        ConflictError: another process listens on one of them.
+        OperationError: the address of the actors does not belong to this machine, or this user may not use a port.
+    """
+    if endpoint.admin_port is not None:
+        _check_admin_port(endpoint, endpoint.admin_port, patience_s)
+    for owned in _ports_of(spec.balancer):
+        _check_port(*owned, patience_s)
+    for owner, key, part in (("the metrics'", "metrics", spec.metrics), ("the API's", "api", spec.api)):
+        if part is not None and not _comes_free(part.host, part.port, patience_s):
+            raise ConflictError(ports.taken(owner, key, part.host, part.port))
+
+
+def check_new_ports(running: ClusterSpec, spec: ClusterSpec) -> None:
+    """Check the ports that a balancer gets by a change: without one of them, it could not start again.
+
+    Args:
+        running: the present specification.
+        spec: the next one.
+
+    Raises:
+        ConflictError: another process listens on one of them.
+        OperationError: this user may not use one.
+    """
+    present = {(host, port) for _, host, port in _ports_of(running.balancer)}
+    # Their members may end by the same change.
+    of_members = {port for agent in running.agents for port in agent.ports}
+    for owner, host, port in _ports_of(spec.balancer):
+        if (host, port) not in present and port not in of_members:
+            _check_port(owner, host, port, DRAINING_S)
+
+
+def _check_port(owner: str, host: str, port: int, patience_s: float) -> None:
+    if not _comes_free(host, port, patience_s):
+        raise ConflictError(
+            f"{owner} port {port} is taken by {ports.holder_of(port)}: end that process, or set another port in "
+            "loadBalancerConfig"
+        )
+    if _needs_more_rights(host, port):
+        raise OperationError(
+            f"{owner} port {port} needs root, like all below 1024: set another port in loadBalancerConfig"
+        )
+
+
+def _ports_of(balancer: BalancerSpec | None) -> Iterator[tuple[str, str, int]]:
+    """Yield the owner, host and number of each port on which a balancer listens."""
+    if balancer is None:
+        return
+    yield "the balancer's", balancer.host_name, balancer.port
+    if balancer.xds is not None:
+        yield "the xds", balancer.host_name, balancer.xds.port
+    if balancer.dns is not None:
+        yield "the dns", balancer.dns.host, balancer.dns.port
+
+
+def _needs_more_rights(host: str, port: int) -> bool:
+    try:
+        for family, address in ports.addresses_of(host):
+            ports.try_to_bind(family, address, port)
+    except OSError as error:
+        return error.errno == errno.EACCES
+    return False
+
+
+def _check_admin_port(endpoint: HostEndpoint, port: int, patience_s: float) -> None:
+    """Check that the actor system can listen where the other hosts expect it."""
+    address = endpoint.interface.address
+    try:
+        ports.try_to_bind(socket.AF_INET, address, 0)
+    except OSError as error:
+        if error.errno != errno.EADDRNOTAVAIL:
+            raise
+        raise OperationError(
+            f"{address}, the address of {endpoint.name}, does not belong to this machine: correct hosts, or name this "
+            "host with --host"
+        ) from error
+    if not _comes_free(address, port, patience_s):
+        raise ConflictError(
+            f"the port {port} of the actors of {endpoint.name} is taken by {ports.holder_of(port, address=address)}: "
+            "end that process, or set another adminPort in hosts"
+        )
+
+
+def _comes_free(host: str, port: int, patience_s: float) -> bool:
+    """Return whether a port is free, or becomes free in time: the actors of a killed tree need a moment to end."""
+    give_up_at = time.monotonic() + patience_s
+    while ports.is_taken(host, port):
+        if time.monotonic() >= give_up_at:
+            return False
+        time.sleep(0.01)
+    return True

@@ -1,0 +1,154 @@
+"""The events that the root records: of actors, the registry, the balancer's locations, reloads, and the cluster.
+
+The agents' supervisors record the events of agents and members, in rings of their own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+
+from quaestor_actors.actors.base import TreeActor
+from quaestor_actors.actors.event_ring import EventRing
+from quaestor_actors.actors.messages.view import (
+    ActorView,
+    ConfigurationView,
+    CoordinationView,
+    LocationView,
+    RegistryView,
+)
+from quaestor_actors.core.changes.plan import Plan, summed_up
+from quaestor_actors.core.event import Event, EventKind
+from quaestor_actors.core.tree.child_actors import ActorState
+
+RING_NAME = "cluster.events"
+
+_LOCATION_BEFORE = {"withheld": "offered", "ejected": "offered", "restored": "ejected"}
+_BACK = frozenset({ActorState.STARTING.value, ActorState.RUNNING.value})
+_ENDED = frozenset(
+    {ActorState.CRASHED.value, ActorState.BACKING_OFF.value, ActorState.FAILED.value, ActorState.DONE.value}
+)
+
+
+class RootEvents:
+    """The event ring of a root."""
+
+    def __init__(self, owner: TreeActor, *, cluster: str, log_directory: Path) -> None:
+        """Set the file; nothing is written yet."""
+        self._cluster = cluster
+        self._ring = EventRing(owner, log_directory / RING_NAME)
+        self._phase: str | None = None
+
+    def cluster(self, phase: str, reason: str) -> None:
+        """Record that the cluster runs, stops or has stopped. A phase that is recorded already is not repeated."""
+        if phase == self._phase:
+            return
+        before, self._phase = self._phase, phase
+        self._ring.write([self._event(EventKind.CLUSTER, self._cluster, before=before, after=phase, reason=reason)])
+
+    def retry(self) -> None:
+        """Write the events that wait."""
+        self._ring.write(())
+
+    def actors(self, before: Mapping[str, ActorView], after: Mapping[str, ActorView]) -> None:
+        """Record which actors have failed or were replaced, but not that all start and stop with the cluster."""
+        self._ring.write(of_actors(before, after, at=self._ring.now))
+
+    def registry(self, before: RegistryView | None, after: RegistryView) -> None:
+        """Record the state of the connection to a shared store."""
+        if after.store == "memory":
+            return
+        was = None if before is None else before.state
+        if was != after.state:
+            reason = f"{after.store}: {after.reason}" if after.reason else after.store
+            self._ring.write(
+                [self._event(EventKind.REGISTRY, "registry", before=was, after=after.state, reason=reason)]
+            )
+
+    def waits_for_port(self, actor: str, trouble: str) -> None:
+        """Record why an actor cannot listen."""
+        self._ring.write([self._event(EventKind.ACTOR, actor, before=None, after="waiting", reason=trouble)])
+
+    def coordination(self, before: CoordinationView | None, after: CoordinationView) -> None:
+        """Record a new coordinator, and a lost or restored connection to the store that several hosts share."""
+        was = "" if before is None else before.coordinator
+        if was != after.coordinator:
+            who = after.coordinator or "nobody"
+            reason = (
+                "the store does not answer" if after.trouble and not after.coordinator else "according to the store"
+            )
+            self._ring.write([self._event(EventKind.HOST, "coordinator", before=was or None, after=who, reason=reason)])
+        had, has = before is not None and bool(before.trouble), bool(after.trouble)
+        if had != has:
+            states = ("out of touch", "in touch") if had else ("in touch", "out of touch")
+            reason = f"floating members here end with the lease: {after.trouble}" if has else "the store answers"
+            self._ring.write(
+                [self._event(EventKind.HOST, after.host, before=states[0], after=states[1], reason=reason)]
+            )
+
+    def locations(self, changed: Iterable[LocationView]) -> None:
+        """Record which locations the balancer has begun or ceased to offer, and which it has ejected or restored."""
+        self._ring.write(
+            self._event(
+                EventKind.LOCATION,
+                f"{each.service} at {each.address}",
+                before=_LOCATION_BEFORE.get(each.state),
+                after=each.state,
+                reason=each.detail,
+            )
+            for each in changed
+        )
+
+    def reloaded(self, plan: Plan) -> None:
+        """Record what a new configuration changes, or why it is refused."""
+        if plan.refusal is not None:
+            changes = [("refused", plan.refusal)]
+        else:
+            changes = [("changed", str(action)) for action in summed_up(plan.actions)]
+        self._ring.write(
+            self._event(EventKind.CONFIGURATION, self._cluster, before=None, after=after, reason=reason)
+            for after, reason in changes
+        )
+
+    def configuration(self, before: ConfigurationView | None, after: ConfigurationView) -> None:
+        """Record how the last configuration has turned out."""
+        known = None if before is None or before.number != after.number else before
+        if known is None or known.result != after.result:
+            was = None if known is None else known.result
+            reason = after.reason or f"configuration {after.number}: {after.how} by {after.by}"
+            subject = f"configuration {after.number}"
+            self._ring.write(
+                [self._event(EventKind.CONFIGURATION, subject, before=was, after=after.result, reason=reason)]
+            )
+
+    def scaled(self, agent: str, plan: Plan, *, by: str) -> None:
+        """Record that an operator has scaled an agent."""
+        self._ring.write(
+            self._event(
+                EventKind.CONFIGURATION, agent, before=None, after=f"scaled by {by or 'hand'}", reason=str(action)
+            )
+            for action in summed_up(plan.actions)
+        )
+
+    def _event(self, kind: EventKind, subject: str, *, before: str | None, after: str, reason: str) -> Event:
+        return Event(at=self._ring.now, kind=kind, subject=subject, before=before, after=after, reason=reason)
+
+
+def of_actors(before: Mapping[str, ActorView], after: Mapping[str, ActorView], *, at: float) -> Iterator[Event]:
+    """Yield an event for each actor that has ended by itself, is being replaced, or runs again."""
+    for name, actor in after.items():
+        former = before.get(name)
+        if former is not None and (former.state, former.restarts) == (actor.state, actor.restarts):
+            continue
+        if actor.state in _ENDED or (actor.restarts and actor.state in _BACK):
+            yield Event(
+                at=at,
+                kind=EventKind.ACTOR,
+                subject=name,
+                before=None if former is None else former.state,
+                after=actor.state,
+                reason=actor.reason,
+                pid=actor.pid,
+                incarnation=actor.restarts + 1,
+                restarts=actor.restarts,
+            )

@@ -1,0 +1,136 @@
+"""Finds the etcd for a backup or a restore: that of a running cluster, or one that the peers daemon uses."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import aclosing, contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import quote
+
+from quaestor_actors.adapters.records import store_file
+from quaestor_actors.cluster.door import short_address
+from quaestor_actors.core.etcd.space import DEFAULT_QUOTA_BYTES, Space, SpaceRules
+from quaestor_actors.core.location import UNIX_SCHEME, ClientTls, join_address, split_address
+from quaestor_actors.core.peers import keys
+from quaestor_actors.core.spec import StoreSpec
+from quaestor_actors.operations.queries.peers import ask_shown, folder
+
+if TYPE_CHECKING:
+    from quaestor_actors.adapters.etcd.store import EtcdStore
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Etcd:
+    """An etcd, and its use on this machine."""
+
+    name: str
+    """For people."""
+    spec: StoreSpec
+    """A Unix socket in it is relative to the peers daemon's directory."""
+    cluster: str = ""
+    """The cluster whose records it has; empty: it is only that of groups."""
+    is_local: bool = False
+    """Whether it is the peers daemon's own for this machine alone."""
+    groups: frozenset[str] = frozenset()
+    """Those with members, as far as the peers daemon knows."""
+    old_daemon: int = 0
+    """The pid of the peers daemon, if that uses it and knows no restores."""
+
+    def use(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
+        """Connect, and return the result of some work."""
+        return asyncio.run(self._use(work))
+
+    def read_space(self) -> Space | None:
+        """Return the space of its fullest server; None: none tells it. The quota is 0 if it is not known."""
+        return asyncio.run(self._read_space())
+
+    async def _use(self, work: Callable[[EtcdStore], Awaitable[T]]) -> T:
+        # The backup of a cluster without etcd needs no gRPC.
+        from quaestor_actors.adapters.etcd.store import EtcdStore
+
+        # The adapter logs its errors, and a command raises them.
+        log = logging.getLogger("quaestor.backup")
+        log.addHandler(logging.NullHandler())
+        with self._resolve_spec() as spec:
+            store = EtcdStore(spec, environ=os.environ, log=log, readable_key=keys.PREFIX)
+            try:
+                return await work(store)
+            finally:
+                await store.close()
+
+    async def _read_space(self) -> Space | None:
+        # Likewise.
+        from quaestor_actors.adapters.etcd.space import SpaceReader
+
+        rules = SpaceRules(is_kept=True, quota_bytes=DEFAULT_QUOTA_BYTES if self.is_local else 0)
+        with self._resolve_spec() as spec:
+            async with aclosing(SpaceReader([spec], rules, environ=os.environ)) as reader:
+                return await reader.read()
+
+    @contextmanager
+    def _resolve_spec(self) -> Iterator[StoreSpec]:
+        host = self.spec.endpoints[0][0]
+        if not host.startswith(UNIX_SCHEME):
+            yield self.spec
+            return
+        with short_address(folder(), host.removeprefix(UNIX_SCHEME)) as path:
+            yield replace(self.spec, endpoints=((UNIX_SCHEME + quote(os.fsencode(path), safe="/:"), 0),))
+
+
+def find_cluster_etcd(directory: Path, of_daemon: Mapping[str, Etcd]) -> Etcd | None:
+    """Return the etcd of the running cluster with this runtime directory; None: it has none."""
+    found = store_file.read(directory)
+    if found is None or not found.stores:
+        return None
+    spec = found.stores[0]
+    name = ", ".join(join_address(*each) for each in spec.endpoints)
+    return replace(of_daemon.get(name) or Etcd(name=name, spec=spec), spec=spec, cluster=directory.name)
+
+
+def list_daemon_etcds() -> dict[str, Etcd]:
+    """Return the etcds that this user's peers daemon uses, by name; none if it does not run.
+
+    Raises:
+        NotRunningError: it does not answer.
+        OperationError: it belongs to another user.
+    """
+    shown = ask_shown() or {"stores": ()}
+    # Members with different leases have a store each, in the same etcd.
+    return {
+        store["etcd"]: Etcd(
+            name=store["etcd"],
+            spec=_find_spec(store),
+            is_local=store["is_own"] and not store["hosts"],
+            groups=frozenset(each["group"] for each in store["groups"]),
+            old_daemon=0 if "offset" in store else shown["pid"],
+        )
+        for store in shown["stores"]
+    }
+
+
+def _find_spec(store: Mapping[str, Any]) -> StoreSpec:
+    if store["is_own"]:
+        # Only these etcds need the daemon's modules.
+        from quaestor_actors.peers import own_etcd, stores
+
+        here = [split_address(each["address"]) for each in store["hosts"] if each["is_here"]]
+        return stores.spec_of_hosts(here[0]) if here else own_etcd.SPEC
+    tls = store["tls"] or {}
+    return StoreSpec(
+        endpoints=tuple(map(split_address, store["endpoints"])),
+        use_tls=bool(tls),
+        tls=ClientTls(
+            ca_certificate_file=tls.get("ca"),
+            client_certificate=tls.get("cert"),
+            client_private_key_file=tls.get("key"),
+        ),
+        user=store.get("user"),
+        password_file=store.get("password_file"),
+    )

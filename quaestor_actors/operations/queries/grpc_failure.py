@@ -1,0 +1,64 @@
+"""Why a gRPC server did not answer, and the remedy, as one line for people."""
+
+from __future__ import annotations
+
+import grpc
+
+from quaestor_actors.operations.queries.server_access import Access
+from quaestor_actors.operations.views.text import printable
+
+_LONGEST = 200
+
+_KNOWN = {
+    "Hostname Verification": "its certificate is for another name; give that name with --server-name",
+    "Peer name": "its certificate is for another name; give that name with --server-name",
+    "CERTIFICATE_VERIFY_FAILED": "its certificate is not trusted; name its CA certificate with --ca-certificate",
+    "WRONG_VERSION_NUMBER": "it does not speak TLS; leave out --tls",
+    "Connection refused": "Connection refused; nothing listens there: is the server started, and is this its port?",
+    "Domain name not found": "there is no such host; is its name right?",
+    "DNS resolution failed": "its name is not resolved; is it right, and does the name server answer?",
+}
+"""Cause and remedy for a piece of gRPC's text; the first piece that fits counts."""
+
+
+def failure(error: grpc.RpcError, *, address: str, access: Access, service: str) -> str:
+    """Return the cause and the remedy.
+
+    Args:
+        error: the end of the call.
+        address: the address of the server.
+        access: the options of the connection.
+        service: full name of the gRPC service.
+    """
+    code, details = error.code(), error.details() or ""
+    match code:
+        case grpc.StatusCode.DEADLINE_EXCEEDED:
+            return (
+                f"no answer from {address} within {access.timeout_s:g} s: the server hangs, or packets are lost; "
+                "--timeout gives it more time"
+            )
+        case grpc.StatusCode.UNIMPLEMENTED:
+            return f"the server at {address} does not implement {service}: is it the right address?"
+        case grpc.StatusCode.UNAVAILABLE:
+            return f"no connection to {address}: {_cause_and_remedy(details, access)}"
+        case _:
+            return f"the server at {address} answers with {code.name}: {brief(details)}"
+
+
+def brief(details: str) -> str:
+    """Return the message of a server as one short printable line."""
+    text = printable(" ".join(details.split())) or "no reason given"
+    return text if len(text) <= _LONGEST else f"{text[:_LONGEST]}..."
+
+
+def _cause_and_remedy(details: str, access: Access) -> str:
+    for sign, known in _KNOWN.items():
+        if sign in details:
+            return known
+    # gRPC's text is a chain of causes; people can act on the last one.
+    cause = brief(details.rsplit(": ", maxsplit=1)[-1]).rstrip(".")
+    if not access.use_tls:
+        return f"{cause}; if it speaks TLS, add --tls"
+    if access.client_certificate is None:
+        return f"{cause}; it may demand a --client-certificate"
+    return f"{cause}; it may not trust the client certificate"

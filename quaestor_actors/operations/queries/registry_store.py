@@ -1,0 +1,223 @@
+"""The registry in etcd, as commands use it: find an etcd that answers, read what is registered, remove an entry."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, replace
+from typing import TypeVar
+
+from quaestor_actors.core.environment import STORE_PASSWORD_VARIABLE, STORE_USER_VARIABLE
+from quaestor_actors.core.location import Location, join_address
+from quaestor_actors.core.registry import location_key, owner_record
+from quaestor_actors.core.registry.owner_record import Owner
+from quaestor_actors.core.spec import StoreSpec
+from quaestor_actors.core.store import (
+    NO_LEASE,
+    Delete,
+    HasRevision,
+    KeyValue,
+    LeaseNotFoundError,
+    LeaseState,
+    Listing,
+    Store,
+    StoreDeniedError,
+    StoreUnavailableError,
+)
+from quaestor_actors.errors import ConflictError, OperationError
+from quaestor_actors.operations.views.registry import (
+    UNKNOWN,
+    Contents,
+    LeaseLeft,
+    in_order,
+    location_text,
+    of_stored,
+    owner_of,
+)
+from quaestor_actors.operations.views.text import printable
+
+T = TypeVar("T")
+
+ROUNDS = 2
+"""How often a command tries each endpoint: one may be busy, or etcd may elect a leader at the moment."""
+
+
+@asynccontextmanager
+async def first_answer(
+    specs: Sequence[StoreSpec], question: Callable[[Store], Awaitable[T]]
+) -> AsyncIterator[tuple[Store, T]]:
+    """Yield the first store that answers a question, and its answer; try each endpoint of each store.
+
+    Args:
+        specs: the stores in order.
+        question: its answer is never None.
+
+    Raises:
+        OperationError: no store answers, or a store refuses the login; the message has the place, the reason and the
+            remedy.
+    """
+    # Commands that do not ask etcd need no gRPC.
+    from quaestor_actors.adapters.etcd.store import EtcdStore
+
+    # The adapter logs its troubles, and a command raises them.
+    log = logging.getLogger("quaestor.registry")
+    log.addHandler(logging.NullHandler())
+    failures: list[str] = []
+    for spec in specs:
+        store = EtcdStore(spec, environ=os.environ, log=log)
+        try:
+            answer = await _answer_of(store, question, tries=ROUNDS * len(spec.endpoints), failures=failures)
+            if answer is not None:
+                yield store, answer
+                return
+        except StoreDeniedError as error:
+            raise OperationError(
+                f"{error} (see the KeyValueStore agent in the configuration, and {STORE_USER_VARIABLE} and "
+                f"{STORE_PASSWORD_VARIABLE} in the environment)"
+            ) from error
+        finally:
+            await store.close()
+    endpoints = ", ".join(join_address(*endpoint) for spec in specs for endpoint in spec.endpoints)
+    raise OperationError(f"no etcd answers at {endpoints}: {'; '.join(dict.fromkeys(failures))}")
+
+
+async def _answer_of(
+    store: Store, question: Callable[[Store], Awaitable[T]], *, tries: int, failures: list[str]
+) -> T | None:
+    for _ in range(tries):
+        try:
+            return await question(store)
+        except StoreUnavailableError as error:
+            failures.append(str(error))
+    return None
+
+
+async def read_contents(store: Store) -> Contents:
+    """Return everything that is registered, with owners and leases."""
+    listing = await store.range(location_key.PREFIX)
+    owners, leases = await asyncio.gather(read_owners(store), _read_leases(store, listing))
+    entries = []
+    for stored in listing.entries:
+        state = leases.get(stored.lease)
+        # The lease has ended meanwhile, and its entries with it.
+        if state is None and stored.lease != NO_LEASE:
+            continue
+        if (entry := of_stored(stored, owners, _left(state))) is not None:
+            entries.append(entry)
+    return Contents(
+        source=f"etcd at {store.address}",
+        entries=in_order(entries),
+        strangers=_strangers(listing),
+        has_leases=True,
+    )
+
+
+async def read_owners(store: Store) -> dict[int, Owner]:
+    """Return the owner of each lease."""
+    owners: dict[int, Owner] = {}
+    # A user of etcd who may read only locations sees no owners.
+    with suppress(StoreDeniedError):
+        for stored in (await store.range(owner_record.PREFIX)).entries:
+            lease, owner = owner_record.lease_of(stored.key), owner_record.decode(stored.value)
+            # A record that is not under its own lease may have outlived its writer.
+            if lease is not None and lease == stored.lease and owner is not None:
+                owners[lease] = owner
+    return owners
+
+
+async def _read_leases(store: Store, listing: Listing) -> dict[int, LeaseState]:
+    leases = sorted({stored.lease for stored in listing.entries} - {NO_LEASE})
+    states: Iterable[LeaseState | None] = await asyncio.gather(*(_read_lease(store, lease) for lease in leases))
+    return {state.lease: state for state in states if state is not None}
+
+
+async def _read_lease(store: Store, lease: int) -> LeaseState | None:
+    try:
+        return await store.lease_state(lease)
+    except LeaseNotFoundError:
+        return None
+
+
+def _left(state: LeaseState | None) -> LeaseLeft | None:
+    if state is None:
+        return None
+    return LeaseLeft(lease=state.lease, left_s=state.remaining_s, ttl_s=state.ttl_s)
+
+
+def _strangers(listing: Listing) -> tuple[str, ...]:
+    return tuple(stored.key for stored in listing.entries if location_key.location_of(stored.key) is None)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoreTarget:
+    """An entry that a command removes."""
+
+    keys: tuple[str, ...]
+    """The entry has one of these keys; the first one is a prefix of the others."""
+    name: str
+    """For people."""
+
+
+def target_of_key(key: str) -> StoreTarget:
+    """Return the entry with exactly this key, whether it is a location or not."""
+    return StoreTarget(keys=(key,), name=f"the key {printable(key)}")
+
+
+def target_of_location(location: Location, *, use_tls: bool | None) -> StoreTarget:
+    """Return the entry of a location; `use_tls` None: with or without TLS, as it is registered."""
+    plain, secure = replace(location, use_tls=False), replace(location, use_tls=True)
+    if use_tls is None:
+        return StoreTarget(keys=(location_key.key_of(plain), location_key.key_of(secure)), name=location_text(plain))
+    chosen = secure if use_tls else plain
+    return StoreTarget(keys=(location_key.key_of(chosen),), name=location_text(chosen))
+
+
+async def find(store: Store, target: StoreTarget) -> tuple[KeyValue, ...]:
+    """Return the entries that match a target."""
+    listing = await store.range(target.keys[0])
+    return tuple(entry for entry in listing.entries if entry.key in target.keys)
+
+
+async def remove(store: Store, target: StoreTarget, found: tuple[KeyValue, ...], *, is_forced: bool) -> str:
+    """Remove the entry that was found, and return its key.
+
+    Raises:
+        OperationError: there is no such entry, or etcd did not answer whether it was removed.
+        ConflictError: there are two entries; or the entry has changed meanwhile; or its owner keeps it registered, and
+            the removal is not forced.
+    """
+    if not found:
+        raise OperationError(f"{target.name} is not registered; `quaestor registry list` shows what is")
+    if len(found) > 1:
+        raise ConflictError(f"{target.name} is registered with TLS and without: choose one with --tls or --no-tls")
+    entry = found[0]
+    if not is_forced:
+        await _refuse_if_kept(store, entry)
+    condition = HasRevision(key=entry.key, mod_revision=entry.mod_revision)
+    try:
+        outcome = await store.transact([Delete(key=entry.key)], conditions=[condition])
+    except StoreUnavailableError as error:
+        raise OperationError(
+            f"{error}; {target.name} may have been removed or not: `quaestor registry list` shows it"
+        ) from error
+    if not outcome.succeeded:
+        raise ConflictError(f"{target.name} has changed just now and was not removed; look at it again")
+    return entry.key
+
+
+async def _refuse_if_kept(store: Store, entry: KeyValue) -> None:
+    if entry.lease == NO_LEASE:
+        return
+    try:
+        await store.lease_state(entry.lease)
+    except LeaseNotFoundError:
+        return
+    owner, _ = owner_of(entry.lease, await read_owners(store))
+    keeper = "an unknown owner" if owner == UNKNOWN else printable(owner)
+    raise ConflictError(
+        f"{keeper} keeps it registered and would write it again: stop the member instead, or use --force to remove it "
+        "all the same"
+    )

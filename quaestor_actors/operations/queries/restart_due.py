@@ -1,0 +1,40 @@
+"""Whether a cluster runs other code than is installed now."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from quaestor_actors.adapters.machine import proc_stat
+from quaestor_actors.adapters.records import runtime_directory
+from quaestor_actors.transport.running_clusters import command_for, launch_command
+from quaestor_actors.util import running_code
+
+REPLACED = "quaestor's files were replaced or removed since the cluster started, and it still runs the previous code"
+
+
+def is_restart_due(directory: Path) -> bool:
+    """Return whether the package was replaced under the cluster of a runtime directory."""
+    record = runtime_directory.read_system_record(directory)
+    if record is None:
+        return False
+    if record.code is not None:
+        return record.code.is_replaced()
+    # Earlier versions record neither their boot nor their code.
+    return record.boot is None and _runs_from_here(directory)
+
+
+def _runs_from_here(directory: Path) -> bool:
+    """Return whether a launcher has loaded libraries from the directory in which this command's package is."""
+    if (launcher := runtime_directory.launcher_of(directory)) is None:
+        return False
+    try:
+        loaded = proc_stat.read_whole(f"/proc/{launcher}/maps")
+    except OSError:
+        return False
+    return b" %s/" % bytes(Path(running_code.DIRECTORY).parent.resolve()) in loaded
+
+
+def describe_restart(directory: Path) -> str:
+    """Return how to restart a cluster."""
+    down = command_for("down", directory.parent, directory.name)
+    return f"restart its service, or run `{down}` and `{launch_command(directory)}`"

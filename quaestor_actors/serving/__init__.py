@@ -1,1 +1,0 @@
-"""Functions for all gRPC servers of the project: those of services, of the tree, and of the balancer."""

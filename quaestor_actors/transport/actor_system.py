@@ -1,0 +1,217 @@
+"""Start an actor system, or attach to a running one, and talk to its actors from outside."""
+
+from __future__ import annotations
+
+import time
+import uuid
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from datetime import timedelta
+from types import SimpleNamespace
+from typing import Any
+
+from thespian.actors import ActorAddress, ActorSystem, ActorSystemException, InvalidActorAddress, WatchMessage
+from thespian.system import isInternalActorSystemMessage, multiprocTCPBase
+from thespian.system.messages.admin import QueryAck, QueryExists
+from thespian.system.transport import ReceiveEnvelope, SendStatus
+
+from quaestor_actors.core.environment import COOKIE_VARIABLE
+from quaestor_actors.errors import NotRunningError, OperationError
+from quaestor_actors.transport import convention
+from quaestor_actors.transport.transport import SealedTCPTransport
+
+ANSWER_PERIOD = timedelta(seconds=10)
+"""How long the administrator may take to answer on a busy machine."""
+
+LOOK_PERIOD = timedelta(seconds=2)
+"""After this time a process whose connections are all closed without an answer gives up."""
+
+
+class SealedTCPBase(multiprocTCPBase.ActorSystemBase):  # type: ignore[misc]  # Thespian has no type information
+    """Thespian's multiprocTCPBase on the hardened transport."""
+
+    transportType = SealedTCPTransport  # noqa: N815 - Thespian's name
+
+
+class TurnedAwayError(NotRunningError):
+    """An actor system has closed a connection without an answer: it has another cookie, or is just ending."""
+
+
+class AttachedBase(SealedTCPBase):
+    """The same for a process that talks to a running system, and never starts one."""
+
+    def __init__(self, system: Any) -> None:
+        """Attach, or raise NotRunningError and leave nothing open."""
+        try:
+            super().__init__(system)
+        except NotRunningError:
+            self.transport.close()
+            raise
+
+    def _startAdmin(self, *_: Any) -> None:  # noqa: N802 - Thespian's name
+        """Refuse. Stock starts a system wherever none answers."""
+        raise NotRunningError("the cluster's actor system has ended")
+
+    def _verifyAdminRunning(self) -> bool:  # noqa: N802 - Thespian's name
+        """Return True when the administrator answers; give up when it does not, or refuses this process."""
+        sending = self._tx_to_admin(QueryExists())
+        for _ in range(ANSWER_PERIOD // LOOK_PERIOD):
+            answer = getattr(self._run_transport(LOOK_PERIOD), "message", None)
+            if isinstance(answer, QueryAck) and not answer.inShutdown:
+                return True
+            if answer is not None or sending.failed or self.transport.is_turned_away:
+                break
+            if not self.transport.owes(self.adminAddr):
+                # The administrator may have ended before it answered. Then the next question fails.
+                sending = self._tx_to_admin(QueryExists())
+        if self.transport.is_turned_away:
+            raise TurnedAwayError(
+                "the cluster's actor system closes the connection without an answer, as it does for another cookie: "
+                f"restore the cookie file, or {COOKIE_VARIABLE}, with which it was started; or run `quaestor down`"
+            )
+        raise NotRunningError("the cluster's actor system does not answer")
+
+
+def _capabilities(admin_port: int) -> dict[str, Any]:
+    return {"Admin Port": admin_port, "Process Startup Method": "fork"}
+
+
+def start_system(admin_port: int, *, peers: tuple[str, ...] = (), host: str = "") -> ActorSystem:
+    """Start an actor system on the address in the settings; it outlives this process.
+
+    Args:
+        admin_port: The port of its administrator.
+        peers: The administrators of other hosts, each as `host:port`, with which it forms a convention.
+        host: The name of this host among them.
+
+    Raises:
+        OperationError: it did not start.
+    """
+    capabilities = _capabilities(admin_port)
+    if peers:
+        convention.install()
+        capabilities |= convention.capabilities_of(peers=peers, start=uuid.uuid4().hex, host=host)
+    try:
+        base = SealedTCPBase(SimpleNamespace(capabilities=capabilities))
+    except InvalidActorAddress as error:
+        raise OperationError(f"the actor system did not start on port {admin_port}: {error}") from error
+    return ActorSystem(systemBase=base, capabilities=capabilities, transientUnique=True)
+
+
+def attach(admin_port: int) -> ActorSystem:
+    """Return access to a running actor system.
+
+    Raises:
+        NotRunningError: no system runs on this port, or it has another cookie.
+    """
+    capabilities = _capabilities(admin_port)
+    base = AttachedBase(SimpleNamespace(capabilities=capabilities))
+    return ActorSystem(systemBase=base, capabilities=capabilities, transientUnique=True)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReadyFds:
+    """Some of the watched descriptors are readable."""
+
+    fds: tuple[int, ...]
+
+
+class Connection:
+    """This process's own endpoint of an actor system. For one thread.
+
+    It can sleep on messages and file descriptors at once.
+    """
+
+    def __init__(self, system: ActorSystem) -> None:
+        """Use the endpoint of a system that this process has started, or is attached to."""
+        self._base = system._systemBase  # noqa: SLF001 - Thespian's public calls cannot watch descriptors
+
+    def send(self, address: ActorAddress, message: object) -> None:
+        """Send a message; return when it was delivered, or after `thespian_patches.PATIENCE` while it is under way.
+
+        An actor that hangs gets the message when it goes on. `receive` sends what is under way while it waits.
+
+        Raises:
+            NotRunningError: the actor at the address has ended.
+        """
+        try:
+            self._base.tell(address, message)
+        except ActorSystemException as error:
+            raise NotRunningError(f"the actor at {format_address(address)} has ended") from error
+
+    def begin_to_send(self, address: ActorAddress, message: object) -> Callable[[], bool]:
+        """Begin to send a message; `receive` goes on with it while it waits.
+
+        Returns:
+            A function that returns True when it is certain that the actor has ended, and did not get the message.
+        """
+        track = self._base._tx_to_actor(address, message)  # noqa: SLF001 - `tell` waits, however silent the actor is
+        return lambda: track.failure == SendStatus.DeadTarget
+
+    def begin_to_ask_admin(self) -> None:
+        """Begin to ask the administrator whether it works; `receive` goes on with it while it waits."""
+        self._base._tx_to_admin(QueryExists())  # noqa: SLF001 - its public methods wait for the answer
+
+    @property
+    def awaits_admin(self) -> bool:
+        """Whether a message to the administrator is still under way."""
+        return bool(self._base.transport.owes(self._base.adminAddr))
+
+    def create(self, actor_class: type) -> ActorAddress:
+        """Create an actor directly below the administrator.
+
+        Raises:
+            NotRunningError: the actor system ended meanwhile, or did not answer.
+        """
+        try:
+            return self._base.newPrimaryActor(actor_class, None, None)
+        except ActorSystemException as error:
+            raise NotRunningError(f"the actor system did not create {actor_class.__name__}: {error}") from error
+
+    def receive(self, timeout_s: float | None, *, watch_fds: Iterable[int] = ()) -> Any:
+        """Return the next message, or ReadyFds, or None when the time is over (None: wait for ever)."""
+        deadline = None if timeout_s is None else time.monotonic() + timeout_s
+        self._base.transport.set_watch(list(watch_fds))
+        try:
+            return self._next(deadline)
+        finally:
+            # Otherwise the descriptors would wake Thespian's own exchanges, such as a shutdown.
+            self._base.transport.set_watch([])
+
+    def _next(self, deadline: float | None) -> Any:
+        while True:
+            left = None if deadline is None else timedelta(seconds=max(0.0, deadline - time.monotonic()))
+            envelope = self._base._run_transport(left)  # noqa: SLF001 - see above
+            if isinstance(envelope, ReceiveEnvelope):
+                message = envelope.message
+                if isinstance(message, WatchMessage):
+                    return ReadyFds(fds=tuple(message.ready))
+                if not isInternalActorSystemMessage(message):
+                    return message
+            elif deadline is not None and time.monotonic() >= deadline:
+                return None
+
+    def ask(self, address: ActorAddress, message: object, *, timeout_s: float, match: Callable[[Any], bool]) -> Any:
+        """Send a message and return the first answer that matches, or None when the time is over."""
+        deadline = time.monotonic() + timeout_s
+        self.send(address, message)
+        while (left := deadline - time.monotonic()) > 0:
+            answer = self.receive(left)
+            if answer is not None and match(answer):
+                return answer
+        return None
+
+    @staticmethod
+    def address_of(text: str) -> ActorAddress:
+        """Return the address that `format_address` wrote."""
+        return SealedTCPTransport.getAddressFromString(text)
+
+    def close(self) -> None:
+        """Close the endpoint."""
+        self._base.transport.close()
+
+
+def format_address(address: ActorAddress) -> str:
+    """Return an address as `host:port`, for another process of this machine."""
+    host, port = address.addressDetails.sockname[:2]
+    return f"{host}:{port}"

@@ -1,0 +1,119 @@
+"""How this host takes part in its cluster: address, ports and cookie of its actors, alone or beside other hosts."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass, field
+from ipaddress import IPv4Address, IPv4Network, IPv6Network, ip_network
+from pathlib import Path
+
+from quaestor_actors.adapters.records.runtime_directory import SystemRecord
+from quaestor_actors.core.environment import COOKIE_VARIABLE
+from quaestor_actors.core.spec import ClusterSpec, HostSpec
+from quaestor_actors.errors import OperationError
+from quaestor_actors.transport.cookie import load_cookie, load_or_create_cookie
+from quaestor_actors.transport.settings import LOOPBACK, Interface
+from quaestor_actors.util import ports, running_code
+
+HOST_CLOCK_SKEW_S = 10.0
+"""How far the clocks of two hosts may be apart. NTP keeps them within milliseconds.
+
+An attacker can replay a recorded frame only to an endpoint on the same address and port that has started since, and
+only within this time.
+"""
+
+COOKIE_NAME = "cookie"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostEndpoint:
+    """The endpoint of one host."""
+
+    name: str = ""
+    """The host's name; empty if it is the only host."""
+    configured_as: str = ""
+    """The host's name, also if it is the only host; empty if the configuration names no hosts."""
+    interface: Interface = field(default_factory=Interface)
+    admin_port: int | None = None
+    """None: any free port."""
+    peers: tuple[str, ...] = ()
+    """The administrators of the other hosts, each as `host:port`."""
+    cookie_file: str | None = None
+    """None: the cookie is in the environment, or, if this is the only host, in a file that it creates itself."""
+
+    @property
+    def makes_cookie(self) -> bool:
+        """Whether this host creates the cookie itself, in a file of the cluster's runtime directory."""
+        return not self.peers and COOKIE_VARIABLE not in os.environ
+
+    def cookie(self, directory: Path) -> bytes:
+        """Return the cookie. A cookie that other hosts must have, too, is never created here.
+
+        Args:
+            directory: the cluster's runtime directory.
+
+        Raises:
+            OperationError: the cookie is missing, or cannot be used.
+        """
+        if not self.peers:
+            return load_or_create_cookie(directory / COOKIE_NAME)
+        if self.cookie_file is None and COOKIE_VARIABLE not in os.environ:
+            raise OperationError(
+                "several hosts need a cookie that is the same on all of them: name its file in cookieFile, or set "
+                f"{COOKIE_VARIABLE}"
+            )
+        return load_cookie(Path(self.cookie_file or directory / COOKIE_NAME))
+
+    def record(self, admin_port: int, root_address: str, *, configuration: str | None, logs: Path) -> SystemRecord:
+        """Return the record by which commands on this machine reach the actor system, and find its files.
+
+        Args:
+            admin_port: the administrator's port.
+            root_address: the root actor's address.
+            configuration: the leading configuration file, if there is one.
+            logs: the folder of the cluster's logs.
+        """
+        return SystemRecord(
+            admin_port=admin_port,
+            root_address=root_address,
+            configuration=configuration,
+            address=self.interface.address,
+            cookie_file=self.cookie_file,
+            host=self.name,
+            configured_as=self.configured_as,
+            logs=str(logs.absolute()),
+            code=running_code.describe(),
+        )
+
+    def port(self) -> int:
+        """Return a port for the administrator of the next actor system."""
+        return self.admin_port or ports.free_port(self.interface.address)
+
+
+def endpoint_of(spec: ClusterSpec) -> HostEndpoint:
+    """Return the endpoint of the host that runs this specification, in the present environment.
+
+    Raises:
+        OperationError: the cluster has several hosts, and the specification does not name this one.
+    """
+    if not spec.has_other_hosts:
+        return HostEndpoint(configured_as=spec.host)
+    own = next((host for host in spec.hosts if host.name == spec.host), None)
+    if own is None:
+        raise OperationError(f"{spec.host!r} is none of the hosts of {spec.name}: set `host` to the name of this one")
+    return HostEndpoint(
+        name=own.name,
+        configured_as=own.name,
+        interface=Interface(address=own.address, networks=_networks(spec, own), clock_skew_s=HOST_CLOCK_SKEW_S),
+        admin_port=own.admin_port,
+        peers=tuple(f"{host.address}:{host.admin_port}" for host in spec.hosts if host is not own),
+        cookie_file=None if COOKIE_VARIABLE in os.environ else spec.cookie_file,
+    )
+
+
+def _networks(spec: ClusterSpec, own: HostSpec) -> tuple[IPv4Network | IPv6Network, ...]:
+    texts = [*(host.address for host in spec.hosts), *spec.allowed_networks]
+    if IPv4Address(own.address).is_loopback:
+        # A machine uses this address when it connects to any of its loopback addresses.
+        texts.append(LOOPBACK)
+    return tuple(dict.fromkeys(ip_network(text) for text in texts))

@@ -1,0 +1,98 @@
+"""The settings of all endpoints in this process and its forked children: cookie, address, titles, log.
+
+Thespian creates endpoints itself, in forked processes, and passes no arguments of ours. So the settings are global.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable
+from dataclasses import dataclass
+from ipaddress import IPv4Network, IPv6Network
+from pathlib import Path
+
+from thespian.system.utilis import thesplog_control
+
+from quaestor_actors.transport.sealing import CLOCK_SKEW_S
+
+LOOPBACK = "127.0.0.1"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Interface:
+    """The address that this host's endpoints listen on, and the networks that may connect."""
+
+    address: str = LOOPBACK
+    networks: tuple[IPv4Network | IPv6Network, ...] = ()
+    """Empty: every network may connect."""
+    clock_skew_s: float = CLOCK_SKEW_S
+    """How far the clocks of different hosts may be apart."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """The arguments of `configure`."""
+
+    cookie: bytes
+    title: str
+    log_path: Path | None
+    pid_path: Path | None
+    launcher_pid: int | None
+    """The administrator ends with this process; None: it outlives its launcher."""
+    sign_in: Callable[[], bool] | None
+    interface: Interface
+
+
+_settings: Settings | None = None
+
+
+def configure(
+    *,
+    cookie: bytes,
+    title: str = "",
+    log_path: Path | None = None,
+    pid_path: Path | None = None,
+    outlives_launcher: bool = True,
+    sign_in: Callable[[], bool] | None = None,
+    interface: Interface | None = None,
+) -> None:
+    """Set the settings, once and before the first endpoint opens; forked actors inherit them.
+
+    Args:
+        cookie: The key to this system's actors.
+        title: How ps names the processes of the actor system, in front of what each of them is.
+        log_path: The file for the actor system's standard output and error; None leaves both alone.
+        pid_path: The file to which the administrator writes its pid and start time.
+        outlives_launcher: Whether the actor system runs on when this process is killed.
+        sign_in: The administrator calls this in its own process, and ends if it returns False.
+        interface: Where endpoints listen; None: on the loopback interface alone.
+    """
+    global _settings  # noqa: PLW0603 - see the module's docstring
+    _settings = Settings(
+        cookie=cookie,
+        title=title,
+        log_path=log_path,
+        pid_path=pid_path,
+        launcher_pid=None if outlives_launcher else os.getpid(),
+        sign_in=sign_in,
+        interface=interface or Interface(),
+    )
+    # Thespian reads this variable before it looks at the routes to find "its" address.
+    os.environ["THESPIAN_BASE_IPADDR"] = _settings.interface.address
+    # By default, Thespian's own log is a file of a fixed name in a folder that every user can write.
+    if log_path is None:
+        thesplog_control(logging.ERROR, False, 0)  # noqa: FBT003 - Thespian's signature
+    else:
+        os.environ["THESPLOG_FILE"] = str(log_path.with_name("thespian.log"))
+
+
+def current() -> Settings:
+    """Return the settings.
+
+    Raises:
+        RuntimeError: `configure` was not called.
+    """
+    if _settings is None:
+        raise RuntimeError("call configure() before the first endpoint opens")
+    return _settings

@@ -1,0 +1,136 @@
+"""Everything that is patched in Thespian's modules, because no subclass can replace it; each patch has its reason.
+
+`transport` applies the patches when it is imported. Two others are elsewhere: `convention.install` replaces Thespian's
+convention on clusters of several hosts, and this package's `__init__` imports Thespian without its name lookups.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from datetime import timedelta
+from typing import Any
+
+from setproctitle import setproctitle
+from thespian.actors import ActorAddress
+from thespian.system import logdirector, multiprocCommon, systemBase, systemCommon
+from thespian.system.messages.multiproc import EndpointConnected
+from thespian.system.transport import IPBase, ReceiveEnvelope, TCPTransport, TransmitIntent, asyncTransportBase
+
+from quaestor_actors.adapters.machine.call_stack import with_room
+from quaestor_actors.transport import poll_selector, settings
+from quaestor_actors.transport.frames import FrameBuffer
+
+PATIENCE = timedelta(seconds=3)
+"""How long an administrator may take to start, to create an actor, and to shut down, and any actor to accept a message.
+
+It takes milliseconds.
+"""
+
+UNFINISHED_PERIOD = timedelta(seconds=5)
+"""How long a frame may take to arrive."""
+
+LAST_MESSAGES_PERIOD = timedelta(seconds=60)
+"""How long an actor that ends waits until its last messages are accepted. Its parent kills it if that is too long."""
+
+MAX_TARGETS = 500
+"""An endpoint sends to at most this many actors at the same time."""
+
+_AT_ONCE = timedelta(microseconds=1)
+
+
+def apply() -> None:
+    """Patch Thespian. Call it once in a process, before the first endpoint opens."""
+    _patch_connections()
+    _patch_retries()
+    _patch_administrator()
+    _patch_waiting()
+    # Thespian formats every message for its log each time that it sends or receives one, although the log is off.
+    ReceiveEnvelope.identify = TransmitIntent.identify = _identify
+    # Users look in ps for the project's name, and for what a process does.
+    multiprocCommon.setProcName = logdirector.setProcName = _set_title
+    # Everything that an actor does happens below this call.
+    multiprocCommon.MultiProcManager.run = with_room(multiprocCommon.MultiProcManager.run)
+
+
+def _patch_connections() -> None:
+    # Bind the advertised address. Stock binds the empty one, which means all interfaces.
+    IPBase.IPActorAddress.bindArgs = property(lambda self: (self.sockname,))
+    # The buffer of every connection, also of those that the run loop opens: it is strict, and never unpickles.
+    TCPTransport.ReceiveBuffer = FrameBuffer
+    # A burst of foreign connections must not fill the queue in which actors wait to be accepted.
+    TCPTransport.LISTEN_DEPTH = 1024
+    # Stock allows seven minutes, in which any process could hold connections open.
+    TCPTransport.MAX_INCOMING_SOCKET_PERIOD = UNFINISHED_PERIOD
+    # Stock creates a selector for each message, which costs more than the message.
+    TCPTransport.selectors = poll_selector
+    # `send_queues` sends one message at a time to each target, so this limits targets. With the 20 of the stock, 20
+    # actors that hang would block all others.
+    asyncTransportBase.MAX_PENDING_TRANSMITS = MAX_TARGETS
+
+
+def _patch_retries() -> None:
+    """Correct the times that an intent, a message on its way, reports to the run loop."""
+    stock_delay: Callable[[Any, float | None], timedelta] = TransmitIntent.delay
+    stock_time_to_retry: Callable[[Any, bool], bool] = TransmitIntent.timeToRetry
+
+    def delay(self: Any, current_time: float | None = None) -> timedelta:
+        # Stock takes "no time left" for "nothing to wait for", and sleeps until something else happens. If a process
+        # stands still while an intent becomes due, the intent is left lying.
+        return max(_AT_ONCE, stock_delay(self, current_time))
+
+    def time_to_retry(self: Any, socketAvail: bool = False) -> bool:  # noqa: ARG001, FBT001, FBT002, N803 - Thespian's signature
+        # Stock takes an intent for due whenever there is an idle connection to its target. An intent that waits for its
+        # acknowledgement on another connection then finds nothing to read, and does not look again for 34 ms.
+        return stock_time_to_retry(self, False)  # noqa: FBT003 - likewise
+
+    TransmitIntent.delay = delay
+    TransmitIntent.timeToRetry = time_to_retry
+
+
+def _patch_administrator() -> None:
+    # Stock starts a process that writes the log of all others. Here each process writes its own, and the administrator
+    # writes the few records that Thespian's code sends from a new actor.
+    multiprocCommon._startLogger = _do_without_logger  # noqa: SLF001 - no public way
+    multiprocCommon.MultiProcAdmin.h_LogRecord = _log_record
+    multiprocCommon.MultiProcAdmin._cleanupAdmin = _finish  # noqa: SLF001 - likewise
+
+
+def _patch_waiting() -> None:
+    # Stock waits up to a minute, in which the launcher would ignore signals.
+    systemBase.MAX_CHILD_ACTOR_CREATE_DELAY = PATIENCE
+    systemBase.MAX_SYSTEM_SHUTDOWN_DELAY = PATIENCE
+    systemBase.MAX_TELL_PERIOD = PATIENCE
+    # Stock ends an actor after seven seconds, whether its last messages are accepted or not.
+    systemCommon.MAX_SHUTDOWN_DRAIN_PERIOD = LAST_MESSAGES_PERIOD
+
+
+def _identify(self: Any) -> str:
+    return f"{type(self).__name__}({type(self.message).__name__})"
+
+
+def _do_without_logger(_transport_class: Any, transport: Any, admin: Any, *_others: Any) -> None:
+    """Take the steps that follow in stock when the logger has connected."""
+    # Only the administrator needs this module here, and has it since its fork. A command would load it for nothing.
+    from quaestor_actors.actors.outside import log_to_stderr  # noqa: PLC0415
+
+    log_to_stderr("warning")
+    # Actors get this address with the others.
+    admin.asLogger = transport.myAddress
+    started = TransmitIntent(admin.addrOfStarter, EndpointConnected(0))
+    transport.scheduleTransmit(None, started.addCallback(onFailure=systemCommon.actorStartupFailed))
+    admin._activate()  # noqa: SLF001 - no public way
+
+
+def _log_record(_admin: Any, envelope: Any) -> bool:
+    record = envelope.message
+    logging.getLogger(record.name).handle(record)
+    return True
+
+
+def _finish(_admin: Any, finish: Callable[[], None]) -> None:
+    finish()
+
+
+def _set_title(name: str, _address: ActorAddress) -> None:
+    setproctitle(f"{settings.current().title}: {'actor system' if name == 'MultiProcAdmin' else name}")

@@ -1,0 +1,167 @@
+"""TCP ports of this machine: the addresses of a host name, whether a port is free, and which process uses it."""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import socket
+from dataclasses import dataclass
+
+from quaestor_actors.util import bounded
+
+_LITERAL = re.compile(r"[0-9.]+|.*:.*")
+_EVERY_ADDRESS = frozenset({("0.0.0.0",), ("::",)})  # noqa: S104 - compared with, not bound
+
+
+def addresses_of(host_name: str) -> list[tuple[int, str]]:
+    """Return the family and the literal address of each address of a host name.
+
+    `localhost` stands for both loopback addresses, whatever the hosts file says.
+
+    Raises:
+        OSError: The name is unknown.
+    """
+    if host_name.casefold() == "localhost":
+        return [(socket.AF_INET, "127.0.0.1"), (socket.AF_INET6, "::1")]
+    found = socket.getaddrinfo(host_name, None, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    return list(dict.fromkeys((int(family), str(address[0])) for family, _, _, _, address in found))
+
+
+def _resolve(host_name: str) -> list[tuple[int, str]]:
+    """Return `addresses_of` a name, or raise an OSError soon: other agents wait meanwhile."""
+    if host_name.casefold() == "localhost" or _LITERAL.fullmatch(host_name):
+        return addresses_of(host_name)
+    return bounded.read(f"the name service for {host_name}", addresses_of, host_name)
+
+
+def try_to_bind(family: int, address: str, port: int, *, is_shared: bool = False, uid: int | None = None) -> None:
+    """Bind a port for a moment, like a server would.
+
+    Args:
+        family: The family of the address.
+        address: A literal address.
+        port: The port.
+        is_shared: Bind it like one of several servers on one port.
+        uid: The server's user, if this process is root and the server is not.
+
+    Raises:
+        OSError: The port cannot be bound; EADDRINUSE if a process listens there.
+    """
+    with socket.socket(family, socket.SOCK_STREAM) as probe:
+        # Like servers do. Otherwise a previous server's connections in TIME_WAIT would look like a taken port.
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if is_shared:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        if uid is not None:
+            os.fchown(probe.fileno(), uid, -1)
+        if family == socket.AF_INET6:
+            probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        probe.bind((address, port))
+
+
+def is_taken(host_name: str, port: int) -> bool:
+    """Return whether a process listens on a port of a local host name, so that a new server cannot."""
+    try:
+        addresses = _resolve(host_name)
+    except OSError:
+        return False
+    for family, address in addresses:
+        try:
+            try_to_bind(family, address, port)
+        except OSError as error:
+            if error.errno == errno.EADDRINUSE:
+                return True
+    return False
+
+
+def can_be_shared(host_name: str, port: int, *, uid: int | None = None) -> bool:
+    """Return whether a new server may listen on a port of a local host name although others listen there.
+
+    Linux allows it if the new one and all others set SO_REUSEPORT and belong to the same user; see socket(7).
+
+    Args:
+        host_name: The host name.
+        port: The port.
+        uid: The user of the new server; None: that of this process.
+    """
+    try:
+        addresses = _resolve(host_name)
+    except OSError:
+        return False
+    is_allowed = False
+    for family, address in addresses:
+        try:
+            try_to_bind(family, address, port, is_shared=True, uid=uid)
+        except OSError as error:
+            # `localhost` has two addresses, also on a machine without IPv6.
+            if error.errno not in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:
+                return False
+        else:
+            is_allowed = True
+    return is_allowed
+
+
+def free_port(host_name: str) -> int:
+    """Return a port that is now free on a local host name."""
+    family, address = _resolve(host_name)[0]
+    with socket.socket(family, socket.SOCK_STREAM) as server:
+        server.bind((address, 0))
+        port: int = server.getsockname()[1]
+        return port
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Holder:
+    """The process that listens on a port."""
+
+    pid: int | None
+    """None: a process of another user, whose pid this user cannot see."""
+    text: str
+    """A description for users."""
+
+    def __str__(self) -> str:
+        """Return the description."""
+        return self.text
+
+
+def holder_of(port: int, *, address: str | None = None, protocol: str = "tcp") -> Holder:
+    """Return the process that listens on a local port, if this user can see it.
+
+    Args:
+        port: The port.
+        address: A literal address of this machine, if different processes may use the port on other addresses; None:
+            any.
+        protocol: `tcp` or `udp`.
+    """
+    # Imported here because only error messages need it.
+    import psutil  # noqa: PLC0415
+
+    for connection in psutil.net_connections(protocol):
+        # UDP has no states.
+        listens_there = connection.status in {psutil.CONN_LISTEN, psutil.CONN_NONE} and connection.laddr[1:] == (port,)
+        if not listens_there or connection.pid is None:
+            continue
+        if address is not None and connection.laddr[:1] not in {(address,), *_EVERY_ADDRESS}:
+            continue
+        try:
+            name = psutil.Process(connection.pid).name()
+        except psutil.NoSuchProcess:
+            continue
+        return Holder(pid=connection.pid, text=f"pid {connection.pid} ({name})")
+    return Holder(pid=None, text="a process of another user")
+
+
+def taken(owner: str, key: str, host: str, port: int) -> str:
+    """Return the message about a port that another process uses.
+
+    Args:
+        owner: Of the port, as in `the API's`.
+        key: Its mapping in the configuration.
+        host: The address or name on which the owner wants to listen.
+        port: The port.
+    """
+    return (
+        f"{owner} port {port} on {host} is taken by {holder_of(port)}: end that process, or set another port of {key} "
+        "in the configuration"
+    )

@@ -1,0 +1,189 @@
+"""Reads files with secrets, and checks the owner, the mode and the links of exactly the file that it reads.
+
+It opens only regular files, so a FIFO or a device neither blocks it nor notices it.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import shlex
+import stat
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from enum import Flag, auto
+from functools import lru_cache
+from pathlib import Path
+from typing import Final
+
+from quaestor_actors.util import bounded
+
+_log = logging.getLogger(__name__)
+
+_MAX_LINKS: Final = 40
+"""Linux follows no more; see path_resolution(7)."""
+
+
+class Flaw(Flag):
+    """A way in which a file differs from a regular file of this user with mode 600."""
+
+    NONE = 0
+    LINK = auto()
+    """The path is a link of this user or of root."""
+    FOREIGN_LINK = auto()
+    ROOT_OWNER = auto()
+    FOREIGN_OWNER = auto()
+    GROUP_ACCESS = auto()
+    PUBLIC_READ = auto()
+    PUBLIC_WRITE = auto()
+    PUBLIC_EXECUTE = auto()
+    NO_OWNER_READ = auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rules:
+    """What the flaws of one kind of file mean. Each flaw that is neither refused nor allowed gives a warning."""
+
+    refused: Flaw = Flaw.NONE
+    allowed: Flaw = Flaw.NONE
+
+
+_ALL: Final = ~Flaw.NONE
+_LINKS: Final = Flaw.LINK | Flaw.FOREIGN_LINK
+_SHARED: Final = Flaw.GROUP_ACCESS | Flaw.PUBLIC_READ | Flaw.PUBLIC_WRITE | Flaw.PUBLIC_EXECUTE
+
+PRIVATE: Final = Rules(refused=_ALL)
+"""`cookieFile`, `tokensFile` and `secretsFile`, when a configuration is read."""
+COOKIE: Final = Rules(refused=~Flaw.NO_OWNER_READ, allowed=Flaw.NO_OWNER_READ)
+"""A cookie, whenever it is used."""
+REPLACED: Final = Rules(refused=Flaw.FOREIGN_LINK | Flaw.FOREIGN_OWNER | Flaw.PUBLIC_WRITE)
+"""`tokensFile` and `secretsFile` in a running cluster. They keep working unless another user controls their content."""
+ENV_FILE: Final = Rules(refused=~_LINKS, allowed=Flaw.LINK)
+"""Releases usually link to a file that they share."""
+PASSWORD: Final = Rules(refused=_SHARED, allowed=Flaw.NO_OWNER_READ)
+"""`storePasswordFile`, when a configuration is read."""
+PASSWORD_IN_USE: Final = Rules(allowed=Flaw.NO_OWNER_READ)
+"""etcd's password at each login, also that of a group."""
+PRIVATE_KEY: Final = Rules(allowed=~(Flaw.FOREIGN_LINK | Flaw.FOREIGN_OWNER | Flaw.PUBLIC_READ | Flaw.PUBLIC_WRITE))
+"""certbot and Kubernetes renew keys behind links. systemd and Debian share root's keys by an ACL or a group."""
+UNCHECKED: Final = Rules(allowed=_ALL)
+"""Certificates, which are public, and files that are only compared or belong to another program."""
+
+
+class RefusedFileError(OSError):
+    """A file exists, but must not or cannot be used. The message names it and the remedy, and none of its content."""
+
+
+class IrregularFileError(RefusedFileError):
+    """The path leads to a directory, a FIFO, a socket or a device."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SecretFile:
+    """A file that was read."""
+
+    content: bytes = field(repr=False)
+    status: os.stat_result
+    warnings: tuple[str, ...]
+    """Each names the file and the remedy."""
+
+
+def read_secret_file(path: os.PathLike[str] | str, rules: Rules, *, max_bytes: int = -1) -> SecretFile:
+    """Read a file, or its first `max_bytes` bytes.
+
+    Raises:
+        RefusedFileError: it has a flaw that the rules refuse, or this user may not read it.
+        OSError: it is missing, cannot be reached or read, or does not answer.
+    """
+    return bounded.read(path, _check_and_read, os.fspath(path), rules, max_bytes)
+
+
+def _check_and_read(name: str, rules: Rules, max_bytes: int) -> SecretFile:
+    # O_PATH names a file without opening it. The file stays the same, whatever happens to its path.
+    handle = os.open(name, os.O_PATH | os.O_NOFOLLOW)
+    try:
+        status = os.fstat(handle)
+        flaws: dict[Flaw, str] = {}
+        if stat.S_ISLNK(status.st_mode):
+            flaws |= _find_link_flaws(name)
+            _refuse(flaws, rules)
+            link, handle = handle, os.open(name, os.O_PATH)
+            os.close(link)
+            status = os.fstat(handle)
+        if not stat.S_ISREG(status.st_mode):
+            raise IrregularFileError(f"{name} is not a regular file; name the file itself")
+        flaws |= _find_file_flaws(name, status, rules)
+        _refuse(flaws, rules)
+        content = _read(handle, name, max_bytes)
+    finally:
+        os.close(handle)
+    warnings = dict.fromkeys(message for flaw, message in flaws.items() if flaw not in rules.allowed)
+    return SecretFile(content=content, status=status, warnings=tuple(warnings))
+
+
+def load_secret(path: os.PathLike[str] | str, rules: Rules, *, max_bytes: int = -1) -> bytes:
+    """Return the content of a file as `read_secret_file` does, and log each of its warnings once."""
+    file = read_secret_file(path, rules, max_bytes=max_bytes)
+    for warning in file.warnings:
+        _warn_once(warning)
+    return file.content
+
+
+def describe_failure(path: os.PathLike[str] | str, error: OSError) -> str:
+    """Return why a file could not be read, with its path."""
+    is_named = isinstance(error, RefusedFileError | bounded.UnresponsiveError)
+    return str(error) if is_named else f"{path} cannot be read: {error.strerror}"
+
+
+@lru_cache(maxsize=256)
+def _warn_once(warning: str) -> None:
+    _log.warning("%s", warning)
+
+
+def _find_link_flaws(name: str) -> Iterator[tuple[Flaw, str]]:
+    """Yield the flaws of a link, and of each link to which it leads."""
+    link = Path(name)
+    for _ in range(_MAX_LINKS):
+        if not link.is_symlink():
+            return
+        if link.lstat().st_uid in {0, os.geteuid()}:
+            yield Flaw.LINK, f"{name} is a link; name the file itself"
+        else:
+            which = f"{name} is a link" if link == Path(name) else f"{name} leads to the link {link}"
+            yield Flaw.FOREIGN_LINK, f"{which} that belongs to another user; name the file itself"
+        link = link.parent / link.readlink()
+
+
+def _find_file_flaws(name: str, status: os.stat_result, rules: Rules) -> Iterator[tuple[Flaw, str]]:
+    quoted, mode = shlex.quote(name), status.st_mode
+    if status.st_uid != os.geteuid():
+        flaw = Flaw.FOREIGN_OWNER if status.st_uid else Flaw.ROOT_OWNER
+        yield flaw, f"{name} belongs to another user; run as root: chown {os.geteuid()} {quoted}"
+    for flaw, bits, access in (
+        (Flaw.GROUP_ACCESS, stat.S_IRWXG, "access"),
+        (Flaw.PUBLIC_READ, stat.S_IROTH, "read"),
+        (Flaw.PUBLIC_WRITE, stat.S_IWOTH, "overwrite"),
+        (Flaw.PUBLIC_EXECUTE, stat.S_IXOTH, "execute"),
+    ):
+        if mode & bits and Flaw.GROUP_ACCESS in rules.allowed:
+            yield flaw, f"every user of this machine can {access} {name}; run: chmod o= {quoted}"
+        elif mode & bits:
+            yield flaw, f"users other than its owner can access {name}; run: chmod 600 {quoted}"
+    if not mode & stat.S_IRUSR:
+        yield Flaw.NO_OWNER_READ, f"its owner cannot read {name}; run: chmod 600 {quoted}"
+
+
+def _refuse(flaws: dict[Flaw, str], rules: Rules) -> None:
+    for flaw, message in flaws.items():
+        if flaw in rules.refused:
+            raise RefusedFileError(message)
+
+
+def _read(handle: int, name: str, max_bytes: int) -> bytes:
+    try:
+        # Without O_NONBLOCK, the holder of a lease on the file could delay this.
+        descriptor = os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_NONBLOCK)
+    except PermissionError as error:
+        raise RefusedFileError(f"this user cannot read {name}; change its owner or its permissions") from error
+    with os.fdopen(descriptor, "rb") as stream:
+        return stream.read(max_bytes)

@@ -1,0 +1,43 @@
+"""The files of the page, from `web/page`. They show nothing of a cluster, so they need no token."""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from pathlib import Path
+
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from quaestor_actors.util import running_code
+
+_MEDIA_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
+_POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
+    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
+)
+"""The browser loads nothing from elsewhere, refuses to turn a text into markup, and shows the page in no frame."""
+_HEADERS = {
+    "Content-Security-Policy": _POLICY,
+    "Cross-Origin-Opener-Policy": "same-origin",
+    "Referrer-Policy": "no-referrer",
+    "X-Content-Type-Options": "nosniff",
+    "Cache-Control": "no-cache",
+}
+
+
+def page_routes() -> list[Route]:
+    """Return a route for each file."""
+    files = {Path(name): content for name, content in running_code.read_files("web/page").items()}
+    return [_route(path, content) for path, content in files.items() if path.suffix in _MEDIA_TYPES]
+
+
+def _route(path: Path, content: bytes) -> Route:
+    headers = {**_HEADERS, "ETag": f'"{blake2b(content, digest_size=12).hexdigest()}"'}
+
+    async def send(request: Request) -> Response:
+        if request.headers.get("if-none-match") == headers["ETag"]:
+            return Response(status_code=304, headers=headers)
+        return Response(content, headers=headers, media_type=_MEDIA_TYPES[path.suffix])
+
+    return Route("/" if path.name == "index.html" else f"/page/{path.name}", send, name=path.name)
