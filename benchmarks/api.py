@@ -27,9 +27,9 @@ from typing import Any
 import psutil
 from balancing.whole_run import BROKEN_GOAL, conditions, run, say
 from measure import processes
-from support.api_cluster import TOKENS, ApiClient, api_keys
-from support.cluster import Cluster
-from support.ports import free_port
+from testbed.api_cluster import TOKENS, ApiClient, api_keys
+from testbed.cluster import Cluster
+from testbed.ports import free_port
 
 MEMBERS = 300
 CLIENTS = 10

@@ -30,11 +30,11 @@ from balancing.children import Child, ChildError
 from balancing.whole_run import BROKEN_GOAL, NOTHING_MEASURED, conditions, run, say
 from measure.names import names_among
 from peers.ours import CLUSTER_FILE
-from support import versioned_service
-from support.cluster import Cluster
-from support.etcd import run_etcd
-from support.host_cluster import HostCluster, make_hosts, start_hosts
-from support.ports import free_port
+from testbed import versioned_service
+from testbed.cluster import Cluster
+from testbed.etcd import run_etcd
+from testbed.host_cluster import HostCluster, make_hosts, start_hosts
+from testbed.ports import free_port
 
 CHANNELS = {"retried": {"per_second": 200}, "tried once": {"per_second": 40, "max_tries": 1}}
 """The first has the defaults of the SDK."""

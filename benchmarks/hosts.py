@@ -18,10 +18,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from balancing.whole_run import BROKEN_GOAL, NOTHING_MEASURED, conditions, run, say
-from support.floating_hosts import boot_now
-from support.hurt_hosts import LOSS, NAMES, HurtHosts, run_hurt_hosts
-from support.switched_networks import HERE, why_impossible
-from support.waiting import wait_until
+from testbed.floating_hosts import boot_now
+from testbed.hurt_hosts import LOSS, NAMES, HurtHosts, run_hurt_hosts
+from testbed.switched_networks import HERE, why_impossible
+from testbed.waiting import wait_until
 
 from quaestor_actors.core.event import Event
 

@@ -1,6 +1,6 @@
 """Measures groups on three machines, each with a peers daemon and an etcd of its own, also when one is lost.
 
-env PYTHONPATH=tests .venv/bin/python benchmarks/machines.py [--quick] [--measure lost,writes]
+.venv/bin/python benchmarks/machines.py [--quick] [--measure lost,writes]
 
 The machines are network namespaces of this one, so they share its processors and its disk. It needs root.
 
@@ -21,7 +21,7 @@ from balancing.whole_run import NOTHING_MEASURED, conditions, run, say
 from leading.found import Found
 from leading.machines import LINES, OTHER, Machines, Rounds, joins, losses, messages, writes
 from measure.names import names_among
-from support.peer_hosts import run_peer_hosts, why_impossible
+from testbed.peer_hosts import run_peer_hosts, why_impossible
 
 MEASURES: dict[str, Callable[[Machines], None]] = {
     "join": joins,

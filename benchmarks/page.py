@@ -24,9 +24,9 @@ from api import MEMBERS, Figure
 from balancing.whole_run import BROKEN_GOAL, conditions, run
 from measure import processes
 from playwright.sync_api import Browser, Page
-from support.api_cluster import TOKENS
-from support.browser import chromium, open_member, opened
-from support.shop import Shop, running_shop, service, sleepers
+from testbed.api_cluster import TOKENS
+from testbed.browser import chromium, open_member, opened
+from testbed.shop import Shop, running_shop, service, sleepers
 
 PAGES = 10
 WORKERS = 9

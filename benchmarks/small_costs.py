@@ -21,8 +21,8 @@ import psutil
 from balancing.whole_run import conditions, run
 from measure import processes
 from peers.ours import program
-from support.cluster import Cluster, make_cluster
-from support.ports import free_port
+from testbed.cluster import Cluster, make_cluster
+from testbed.ports import free_port
 
 from quaestor_actors.adapters.records.tally import Tally
 from quaestor_actors.core.balancing.load import LoadReport

@@ -9,7 +9,8 @@ import sys
 import tempfile
 
 import pytest
-from support import etcd_programs, profiles, second_chance
+from support import profiles, second_chance
+from testbed import etcd_programs
 
 profiles.load()
 etcd_programs.put_first_in_path()
@@ -32,13 +33,16 @@ os.environ["QUAESTOR_PEERS_DIR"] = f"{tempfile.gettempdir()}/no-peers-{os.getpid
 _SECRETS = tempfile.TemporaryDirectory(prefix="secrets-")
 os.environ["QUAESTOR_SECRETS_DIR"] = _SECRETS.name
 
-collect_ignore = ["limits"]
+collect_ignore = ["e2e/limits"]
 """These change the control groups and services of their machine, so they run only if they are named: `make limits`."""
 
-LONG = ("packaging", "cluster", "page", "peers", "failure", "xds", "system", "cli", "client")
+LONG = (
+    *("repo/packaging", "e2e/clusters", "e2e/page", "e2e/peers", "e2e/failure", "e2e/xds"),
+    *("unit/daemon/launcher", "unit/transport", "unit/cli", "unit/client"),
+)
 """Directories of the files that take longest: they begin first, so that no process is left with one at the end.
 
-The installations of `packaging` keep a CPU busy. So they run beside `cluster`, which mostly waits, not beside `page`.
+The installations of `packaging` keep a CPU busy. So they run beside `clusters`, which mostly waits, not beside `page`.
 """
 
 
@@ -55,8 +59,8 @@ def pytest_collection_finish() -> None:
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Have long files begin first; pytest-xdist hands files out in this order (`--no-loadscope-reorder`)."""
-    items.sort(key=lambda item: _rank(item.path.parent.name))
+    items.sort(key=lambda item: _rank(item.path.as_posix()))
 
 
-def _rank(folder: str) -> int:
-    return LONG.index(folder) if folder in LONG else len(LONG)
+def _rank(path: str) -> int:
+    return next((rank for rank, directory in enumerate(LONG) if f"/tests/{directory}/" in path), len(LONG))

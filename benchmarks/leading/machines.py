@@ -15,9 +15,9 @@ from typing import Any, Self
 import grpc
 from balancing.statistic import quantile
 from balancing.whole_run import say
-from support.groups import MemberProcess
-from support.peer_hosts import PeerHost, PeerHosts
-from support.waiting import wait_until
+from testbed.groups import MemberProcess
+from testbed.peer_hosts import PeerHost, PeerHosts
+from testbed.waiting import wait_until
 
 from leading.answers import clock
 from leading.found import OURS, Found, Line

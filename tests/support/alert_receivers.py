@@ -15,7 +15,7 @@ from typing import Any
 
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword, Session
-from support.waiting import wait_until
+from testbed.waiting import wait_until
 
 PATIENCE_S = 60.0
 """Something is well after half a minute without trouble."""

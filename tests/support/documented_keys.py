@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import textwrap
 
-from support.cluster import ROOT
+from testbed.cluster import ROOT
 
 PAGE = ROOT / "docs" / "configuration.md"
 MODULE = ROOT / "quaestor_actors" / "config" / "keys" / "descriptions.py"

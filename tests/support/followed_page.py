@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from support.waiting import PATIENCE_S, wait_until
+from testbed.waiting import PATIENCE_S, wait_until
 
 LINES, COLUMNS = 50, 160
 

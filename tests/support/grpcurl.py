@@ -9,7 +9,7 @@ import subprocess
 from typing import Any
 
 import pytest
-from support.cluster import ROOT
+from testbed.cluster import ROOT
 
 TIMEOUT_S = 15
 

@@ -13,8 +13,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from support.groups import Groups, run_groups
-from support.waiting import PATIENCE_S
+from testbed.groups import Groups, run_groups
+from testbed.waiting import PATIENCE_S
 
 
 @contextmanager

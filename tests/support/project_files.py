@@ -9,7 +9,7 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from support.cluster import ROOT
+from testbed.cluster import ROOT
 
 _METADATA = "quaestor_actors.egg-info"
 _FIRST_RELEASE = "0e56f8c"

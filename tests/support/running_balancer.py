@@ -8,7 +8,7 @@ from typing import Any
 import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from support.grpc_servers import Heard
-from support.waiting import wait_until
+from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.balancing.balancer import Balancer, LocationStatus
 from quaestor_actors.core.balancing.live_view import Offering

@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from support.bystander import Bystander
+from support.simple_environment import SimpleOutside, World
 from support.simple_notes import Disk
-from support.simple_outside import SimpleOutside, World
 from thespian.actors import ActorSystem, ChildActorExited, WatchMessage
 from thespian.system.simpleSystemBase import PendingSend
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from uuid import uuid4
 
 import pytest
-from support.waiting import wait_until
+from testbed.waiting import wait_until
 
 GROUPS = Path("/sys/fs/cgroup/memory")
 LIMIT_MB = 96

@@ -13,7 +13,7 @@ from types import MappingProxyType
 from typing import Any, ParamSpec
 
 import pytest
-from support.etcd import run_etcd
+from testbed.etcd import run_etcd
 
 from quaestor_actors.adapters.connections.event_loop import LoopThread
 from quaestor_actors.adapters.etcd.memory import MemoryStore

@@ -15,7 +15,7 @@ import termios
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from support.waiting import wait_until
+from testbed.waiting import wait_until
 
 _CTRL_C = b"\x03"
 

@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 import grpc
-from support.cluster import WORKER
-from support.ports import free_port
+from testbed.cluster import WORKER
+from testbed.ports import free_port
 
 
 @dataclass(frozen=True)

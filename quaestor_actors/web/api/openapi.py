@@ -1,6 +1,6 @@
 """The description of the API for other programs, in the form of OpenAPI 3.1.
 
-tests/support/openapi_document.py makes it from the rows of operations and from docs/schemas.
+tests/e2e/api/openapi_document.py makes it from the rows of operations and from docs/schemas.
 """
 
 from __future__ import annotations

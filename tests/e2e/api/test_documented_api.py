@@ -1,0 +1,39 @@
+"""docs/api.md: its commands work after copying, and its tables list what there is."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import subprocess
+
+import pytest
+from testbed.cluster import QUAESTOR, ROOT, Cluster
+
+from quaestor_actors.web.api.app import OPERATIONS
+
+PAGE = (ROOT / "docs" / "api.md").read_text(encoding="utf-8")
+COMMANDS = re.findall(r"```sh\n(.+?)```", PAGE, re.DOTALL)
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.usefixtures("api")
+def test__documented_command__works(cluster: Cluster, command: str) -> None:
+    process = subprocess.Popen(
+        ["sh", "-c", command.replace("Worker", "Sleeper")],
+        env={**cluster.environment, "PATH": f"{QUAESTOR.parent}:{os.environ['PATH']}"},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    )
+    with process:
+        assert process.stdout is not None
+        assert json.loads(process.stdout.readline())["schemaVersion"] == 1
+        # A stream has no end.
+        os.killpg(process.pid, signal.SIGKILL)
+
+
+def test__table__lists_every_operation() -> None:
+    listed = re.findall(r"`((?:GET|POST) /v1/\S+)`", PAGE)
+    assert set(listed) == {f"{each.method} {each.path}" for each in OPERATIONS}

@@ -1,0 +1,32 @@
+"""A client of a balancer that notes which ports it offers: `python -m e2e.clusters.noting_client PORT SERVICE FILE`.
+
+For each answer that names locations, it appends a line to the file: when it asked, when it had the answer, both in
+seconds of the monotonic clock, and the ports.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+
+from support.discovery import discovery
+
+PAUSE_S = 0.001
+
+
+def main() -> None:
+    """Ask until somebody ends this process."""
+    port, service, file = sys.argv[1:]
+    notes = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+    with discovery(int(port), service) as client:
+        while True:
+            asked_at = time.monotonic()
+            # Without an answer, or before a new balancer knows any location, clients go on with what they have.
+            if ports := client.all_or_nothing():
+                os.write(notes, f"{asked_at} {time.monotonic()} {' '.join(map(str, ports))}\n".encode())
+            time.sleep(PAUSE_S)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,113 @@
+"""A release that passes its health check, and fails its calls, is rolled back under load."""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import grpc
+import pytest
+from testbed import versioned_service
+from testbed.cluster import Cluster
+from testbed.versioned_service import PATH, SERVICE
+from testbed.waiting import wait_until
+
+from quaestor_actors.client import Balancers, balanced_channel
+
+THREADS = 2
+TIMEOUT_S = 10.0
+REASON = rf"Web/1: its new process failed \d+ of \d+ calls of {SERVICE}, and the old version 0 of \d+"
+
+
+def configure(cluster: Cluster, version: str, options: str) -> None:
+    cluster.write(
+        f"""
+        - agentType: Web
+          hostName: 127.0.0.1
+          executablePath: {versioned_service.__file__}
+          commandLineArguments: "{version} {{Port}} --host 127.0.0.1 {options}"
+          processCount: 2
+          serviceNames: [{SERVICE}]
+          settleSeconds: 2
+          startupWaitSeconds: 60
+          clusterShutdownAction: Kill
+        - agentType: LoadBalancer
+        """,
+        cluster_extra="applyChanges: manual",
+    )
+
+
+@contextmanager
+def load(cluster: Cluster) -> Iterator[Counter[str]]:
+    """Call without pause until the block ends, and count the calls by their answer or their status."""
+    results, lock, is_over = Counter[str](), threading.Lock(), threading.Event()
+    with (
+        Balancers([f"127.0.0.1:{cluster.balancer_port}"], timeout_s=TIMEOUT_S) as balancers,
+        balanced_channel(SERVICE, balancers) as channel,
+        ThreadPoolExecutor(THREADS) as threads,
+    ):
+        method: Any = channel.unary_unary(PATH)
+
+        def call_without_pause() -> None:
+            while not is_over.is_set():
+                try:
+                    result = method(b"", timeout=TIMEOUT_S).decode()
+                except grpc.RpcError as error:
+                    result = error.code().name
+                with lock:
+                    results[result] += 1
+
+        calling = [threads.submit(call_without_pause) for _ in range(THREADS)]
+        try:
+            wait_until(lambda: results["v1"], what="the first answer")
+            yield results
+        finally:
+            is_over.set()
+        for each in calling:
+            each.result()
+
+
+def list_pids(cluster: Cluster) -> list[int]:
+    return [each["pid"] for each in cluster.status()["members"]]
+
+
+@pytest.mark.long
+def test__bad_release_of_an_sdk_server__is_rolled_back__and_the_old_processes_stay(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    configure(cluster, "v1", "")
+    cluster.launch()
+    old = list_pids(cluster)
+    configure(cluster, "v2", f"--needs {tmp_path / 'missing'}")
+    with load(cluster) as results:
+        applied = cluster.run("apply", "--yes")
+    assert applied.returncode == 1
+    assert re.search(f"configuration 2 failed, and 1 is in force again: {REASON}", applied.stderr)
+    assert list_pids(cluster) == old
+    assert results.keys() == {"v1", "INTERNAL"}
+    assert results["INTERNAL"] < results["v1"] / 10
+
+
+@pytest.mark.long
+def test__canary_of_a_stock_server_that_begins_to_fail__goes_back_without_a_lost_call(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    configure(cluster, "v1", "--stock")
+    cluster.launch()
+    (needed := tmp_path / "table").touch()
+    configure(cluster, "v2", f"--stock --needs {needed}")
+    with load(cluster) as results:
+        assert cluster.run("apply", "--yes", "--canary", "1").returncode == 0
+        wait_until(lambda: results["v2"], what="an answer of the canary")
+        canary = cluster.member("Web/1")["pid"]
+        needed.unlink()
+        cluster.wait_for_output("1 is in force again")
+        wait_until(lambda: all(each.pid != canary for each in cluster.processes()), what="the end of the canary")
+    assert re.fullmatch(REASON, cluster.status()["change"]["reason"])
+    assert results.keys() == {"v1", "v2", "INTERNAL"}

@@ -1,0 +1,45 @@
+"""The clients of docs/client.md, with the service of docs/worker.md in a cluster."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from testbed.cluster import ROOT, WORKER, Cluster
+from testbed.waiting import wait_until
+
+STUBS = ROOT / "tests" / "unit" / "worker" / "greeter"
+
+
+def programs(page: str) -> list[str]:
+    return re.findall(r"^```python\n(.*?)^```$", (ROOT / "docs" / page).read_text(), re.MULTILINE | re.DOTALL)
+
+
+@pytest.mark.long
+def test__clients__call_and_find_the_service(cluster: Cluster, tmp_path: Path) -> None:
+    service = tmp_path / "service.py"
+    service.write_text(f"import sys\n{programs('worker.md')[0].replace('5161', 'int(sys.argv[2])')}")
+    config = tmp_path / "quaestor.cluster.config.yml"
+    config.write_text(config.read_text().replace(str(WORKER), str(service)).replace("[Worker]", "[Greeter]"))
+    cluster.environment_extra["PYTHONPATH"] = str(STUBS)
+    cluster.launch()
+
+    def said(program: str) -> str:
+        text = program.replace("5150", str(cluster.balancer_port)).replace('"Worker"', '"Greeter"')
+        run = subprocess.run(
+            [sys.executable, "-c", text],
+            env={**os.environ, "PYTHONPATH": str(STUBS)},
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=60,
+        )
+        return run.stdout
+
+    call, find = programs("client.md")
+    assert wait_until(lambda: said(call), what="an answer") == "Hello you\n"
+    wait_until(lambda: len(said(find).splitlines()) == len(cluster.worker_ports), what="all locations")

@@ -1,0 +1,101 @@
+"""A full disk of the logs: it is named as the reason of a failure, and no event is lost."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from support.small_disks import small_disk, why_not
+from testbed.cluster import Cluster, make_cluster
+from testbed.waiting import wait_until
+
+FILLER = """#!/bin/sh
+while head -c 2000 /dev/zero; do sleep 0.02; done
+exit 1
+"""
+TALKER = """#!/bin/sh
+while echo "I am $$"; do sleep 0.1; done
+"""
+
+pytestmark = pytest.mark.skipif(bool(why_not()), reason="no disks can be mounted here")
+
+
+@contextmanager
+def talking(folder: Path, program: str, options: str, *, before: str = "true") -> Iterator[Cluster]:
+    """Run a member whose log is on a disk of its own; commands see that disk, too."""
+    logs = folder / "log"
+    logs.mkdir()
+    with small_disk(logs, options) as inside:
+        subprocess.run([*inside, "sh", "-c", before, "sh", logs], check=True)
+        cluster = make_cluster(folder)
+        cluster.prefix = tuple(inside)
+        (folder / "talker.sh").write_text(program)
+        (folder / "talker.sh").chmod(0o700)
+        cluster.write(
+            """
+            - agentType: Talker
+              executablePath: talker.sh
+              probe: none
+              clusterShutdownAction: Kill
+            """
+        )
+        try:
+            cluster.launch()
+            yield cluster
+        finally:
+            cluster.clean_up()
+
+
+def states(cluster: Cluster, member: str) -> list[str]:
+    events = json.loads(cluster.run("events", member, "-o", "json").stdout)["events"]
+    return [event["after"] for event in events]
+
+
+@pytest.mark.long
+def test__full_disk_of_the_logs__is_the_reason_everywhere(tmp_path: Path) -> None:
+    with talking(tmp_path, FILLER, "size=128k") as cluster:
+        disk = f"the disk of {tmp_path}/log/test is full"
+        cluster.wait_for_output(f"{disk}; exited with code 1")
+        found = json.loads(cluster.run("doctor", "-o", "json").stdout)["findings"]
+        assert [each["check"] for each in found if disk in each["what"]] == ["disk"]
+        cluster.wait_for_output(f"{disk}; members are kept")
+        assert cluster.run("stop", "Talker").returncode == 0
+        subprocess.run([*cluster.prefix, "truncate", "-s", "0", tmp_path / "log/test/Talker-1.log"], check=True)
+        cluster.wait_for_output("the cluster's files can be written again")
+        wait_until(lambda: states(cluster, "Talker/1")[-1] == "stopped", what="the events that waited for space")
+        assert cluster.stop() == 0
+
+
+@pytest.mark.long
+def test__log_cannot_be_created__member_starts_and_its_output_comes_later(tmp_path: Path) -> None:
+    with talking(tmp_path, TALKER, "size=1m,nr_inodes=30") as cluster:
+        fill = 'cd "$1" && while touch "filler$((i = i + 1))"; do :; done'
+        subprocess.run([*cluster.prefix, "sh", "-c", fill, "sh", tmp_path / "log"], stderr=subprocess.PIPE, check=True)
+        assert cluster.run("scale", "Talker", "2").returncode == 0
+        pid = cluster.member("Talker/2")["pid"]
+        assert cluster.run("logs", "Talker/2").returncode == 5
+        subprocess.run([*cluster.prefix, "sh", "-c", 'rm "$1"/filler*', "sh", tmp_path / "log"], check=True)
+        wait_until(lambda: f"I am {pid}\n" in cluster.run("logs", "Talker/2").stdout, what="the output")
+        wait_until(lambda: "log in memory" in states(cluster, "Talker/2"), what="the event")
+        assert cluster.stop() == 0
+
+
+@pytest.mark.long
+def test__read_only_disk_without_the_folder__cluster_runs_and_its_tree_can_be_replaced(tmp_path: Path) -> None:
+    with talking(tmp_path, TALKER, "size=1m", before='mount -o remount,ro "$1"') as cluster:
+        cluster.wait_for_output("Read-only file system")
+        # The history reports that first. Only a launcher that has missed the directory reports its return.
+        cluster.wait_for_output("members are kept, and their output waits in memory")
+        root = cluster.actor_pid("root")
+        os.kill(root, signal.SIGKILL)
+        wait_until(lambda: cluster.actor_is_replaced("root", root), what="another tree")
+        subprocess.run([*cluster.prefix, "mount", "-o", "remount,rw", tmp_path / "log"], check=True)
+        cluster.wait_for_output("restored after it was missing")
+        wait_until(lambda: "I am " in cluster.run("logs", "Talker").stdout, what="the output")
+        assert cluster.stop() == 0

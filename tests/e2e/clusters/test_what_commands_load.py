@@ -1,0 +1,77 @@
+"""What a command imports: each module takes a millisecond or so, and who asks at night waits for all of them."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+from testbed.cluster import Cluster
+from testbed.waiting import wait_until
+
+PROGRAM = """
+import sys
+from quaestor_actors.cli.main import main
+try:
+    main()
+finally:
+    print("\\n".join(sys.modules), file=sys.stderr)
+"""
+
+
+def loaded_by(cluster: Cluster, *arguments: str, handover: str = "off") -> set[str]:
+    """Return the names of all modules that the process of a command has loaded when it ends."""
+    ended = subprocess.run(
+        [sys.executable, "-c", PROGRAM, *arguments],
+        env={**cluster.environment, "QUAESTOR_HANDOVER": handover},
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=True,
+    )
+    return set(ended.stderr.split())
+
+
+def test__status__loads_neither_grpc_nor_the_machines(running: Cluster) -> None:
+    loaded = loaded_by(running, "status")
+    assert "quaestor_actors.actors.messages.view" in loaded
+    heavy = {"grpc", "yaml", "pydantic", "psutil"}
+    assert heavy & loaded == set()
+    # Neither by its own imports nor with what the root answers.
+    ours = {name for name in loaded if name.startswith("quaestor_actors.")}
+    assert {"quaestor_actors.core.tree.child_actors", "quaestor_actors.core.spec"} & ours == set()
+    assert {"quaestor_actors.actors.messages.launcher", "quaestor_actors.cli.terminal.watch_mode"} & ours == set()
+    # No cluster has left members, so nobody looks at every process of the machine.
+    assert "quaestor_actors.adapters.members.marks" not in ours
+
+
+def test__status_that_the_launcher_runs__loads_next_to_nothing_itself(running: Cluster) -> None:
+    def found() -> set[str] | None:
+        loaded = loaded_by(running, "status", handover="")
+        # On a very busy machine the launcher may be too late, and the command runs in its own process.
+        return None if "quaestor_actors.cli.verbs" in loaded else loaded
+
+    loaded = wait_until(found, what="the launcher to run a command") or set()
+    assert {name for name in loaded if name.startswith("quaestor_actors.")} == {
+        "quaestor_actors.cli",
+        "quaestor_actors.cli.handover",
+        "quaestor_actors.cli.main",
+        "quaestor_actors.util",
+        "quaestor_actors.util.system_calls",
+    }
+    assert {"click", "json", "socket"} & loaded == set()
+
+
+def test__help__loads_no_verb(cluster: Cluster) -> None:
+    ours = {name for name in loaded_by(cluster, "--help") if name.startswith("quaestor_actors.")}
+    assert ours == {
+        "quaestor_actors.cli",
+        "quaestor_actors.cli.handover",
+        "quaestor_actors.cli.main",
+        "quaestor_actors.cli.verbs",
+        "quaestor_actors.errors",
+        "quaestor_actors.operations",
+        "quaestor_actors.operations.advice",
+        "quaestor_actors.operations.exit_codes",
+        "quaestor_actors.util",
+        "quaestor_actors.util.system_calls",
+    }

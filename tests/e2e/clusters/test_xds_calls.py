@@ -1,0 +1,138 @@
+"""Stock gRPC clients that find a service by xDS: no call is lost, and none goes to a member that is withheld."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from e2e.clusters.outages import OF_ONE_NODE, Outage
+from e2e.clusters.steady_calls import MEMBERS, SERVICE, configure, expect_client, steady_calls
+from testbed.cluster import Cluster
+from testbed.etcd import run_etcd
+from testbed.waiting import wait_until
+
+FIRST = f"{SERVICE}/1"
+
+
+def command(cluster: Cluster, *arguments: str) -> None:
+    done = cluster.run(*arguments)
+    assert done.returncode == 0, done.stderr + done.stdout
+
+
+def kill_a_member(cluster: Cluster) -> None:
+    former = cluster.member(FIRST)["pid"]
+    os.kill(former, signal.SIGKILL)
+    wait_until(lambda: cluster.member(FIRST)["pid"] != former, what="a replacement")
+    cluster.wait_for_member(FIRST, "serving")
+
+
+def drain_a_member_and_bring_it_back(cluster: Cluster) -> None:
+    command(cluster, "drain", FIRST)
+    command(cluster, "start", FIRST)
+
+
+def scale(cluster: Cluster) -> None:
+    command(cluster, "scale", SERVICE, str(2 * MEMBERS))
+    command(cluster, "scale", SERVICE, "1")
+
+
+def change_the_configuration(cluster: Cluster) -> None:
+    configure(cluster, version="2")
+    command(cluster, "apply", "--yes")
+
+
+def kill_the_balancer(cluster: Cluster, name: str = "balancer") -> None:
+    former = cluster.actor_pid(name)
+    os.kill(former, signal.SIGKILL)
+    wait_until(lambda: cluster.actor_is_replaced(name, former), what="another balancer")
+
+
+def replace_the_balancer(cluster: Cluster) -> None:
+    for _ in range(3):
+        kill_the_balancer(cluster)
+        expect_client(cluster)
+    # The client hears of this from the last balancer.
+    restart_a_member(cluster)
+
+
+def restart_a_member(cluster: Cluster) -> None:
+    command(cluster, "restart", FIRST)
+
+
+def restart_all_in_turn(cluster: Cluster) -> None:
+    command(cluster, "restart", SERVICE, "--rolling")
+
+
+EVENTS = [
+    drain_a_member_and_bring_it_back,
+    *(
+        pytest.param(event, marks=pytest.mark.long)
+        for event in (
+            kill_a_member,
+            restart_a_member,
+            restart_all_in_turn,
+            scale,
+            change_the_configuration,
+            replace_the_balancer,
+        )
+    ),
+]
+
+
+@pytest.mark.parametrize("happen", EVENTS)
+def test__steady_calls__whatever_happens__none_is_lost_or_late(
+    cluster: Cluster, happen: Callable[[Cluster], None]
+) -> None:
+    configure(cluster)
+    cluster.launch()
+    with steady_calls(cluster) as steady:
+        happen(cluster)
+    assert steady.failures == []
+    assert steady.late == {}
+
+
+@pytest.mark.long
+def test__steady_calls__members_restart_while_the_client_hears_nothing__none_is_lost(cluster: Cluster) -> None:
+    configure(cluster)
+    cluster.launch()
+    with steady_calls(cluster) as steady:
+        for _ in range(3):
+            kill_the_balancer(cluster)
+            restart_a_member(cluster)
+    assert steady.failures == []
+
+
+@pytest.mark.long
+def test__steady_calls__one_frontend_after_the_other_is_killed__none_is_lost_or_late(cluster: Cluster) -> None:
+    configure(cluster, frontends=2)
+    cluster.launch()
+    with steady_calls(cluster) as steady:
+        for name in ("balancer", "balancer/2"):
+            kill_the_balancer(cluster, name)
+            expect_client(cluster)
+            restart_a_member(cluster)
+    assert steady.failures == []
+    assert steady.late == {}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("outage", OF_ONE_NODE, ids=lambda outage: outage.name)
+def test__steady_calls__etcd_goes_away_and_comes_back__none_is_lost_or_late(
+    tmp_path: Path, cluster: Cluster, outage: Outage
+) -> None:
+    with run_etcd(tmp_path) as etcd:
+        configure(cluster, store_port=etcd.nodes[0].endpoint[1])
+        cluster.launch()
+        with steady_calls(cluster) as steady:
+            outage.begin(etcd, etcd.nodes[0])
+            wait_until(lambda: cluster.status()["registry"]["state"] == "degraded", what="the outage to be noticed")
+            kill_the_balancer(cluster)
+            expect_client(cluster)
+            outage.end(etcd)
+            wait_until(lambda: cluster.status()["registry"]["state"] == "following", what="the end of the outage")
+            restart_a_member(cluster)
+    assert steady.failures == []
+    assert steady.late == {}

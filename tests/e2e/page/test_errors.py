@@ -1,0 +1,28 @@
+"""A member that fails its calls, on the page."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, expect
+from support.failing_member import calling, failing_agent
+from testbed.browser import open_member, opened, row
+from testbed.shop import running_shop
+
+pytestmark = pytest.mark.long
+
+
+def test__ejected_member__stands_out_with_its_error_rate(browser: Browser, tmp_path: Path) -> None:
+    with running_shop(tmp_path, failing_agent("Cart", tmp_path)) as shop, opened(browser, shop.url) as page:
+        ports = [shop.member(f"Cart/{number}")["port"] for number in (1, 2)]
+        expect(page.locator("#members .errors")).to_have_count(0)
+        (tmp_path / f"{ports[1]}.fails").touch()
+        with calling("Cart", ports):
+            expect(row(page, "Cart/2")).to_contain_text(re.compile("ejected.*100%.*calls failed"))
+            expect(row(page, "Cart/1").locator(".errors")).to_have_text("0%")
+            expect(page.locator("#verdict")).to_contain_text("1 of 2 members is failing")
+            expect(page.locator("#services tr", has_text="Cart/2")).to_contain_text(re.compile("ejected.*100%"))
+            expect(page.locator("#services tr", has_text="Cart/2").locator(".share")).to_have_text(re.compile(r"^\d\."))
+            expect(open_member(page, "Cart/2")).to_contain_text(re.compile("ejected for.*100% of its recent calls"))

@@ -1,0 +1,179 @@
+"""The page at three sizes, with 4, 40 and 300 members, healthy and broken.
+
+Each view leaves a picture in the test's folder. `make screenshots` copies some of them to the documentation.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import random
+import re
+import shutil
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+from testbed.browser import MISFITS, SIZES, open_member, opened, press, row, set_hidden
+from testbed.cluster import ROOT
+from testbed.shop import Shop, running_shop, usual_agents
+
+from quaestor_actors.adapters.records.usage_ring import SPAN_S, STEP_S, write_samples
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+
+HOSTS = {4: 1, 40: 2, 300: 3}
+"""By the number of members."""
+IN_THE_DOCUMENTATION = {
+    "40-broken-desktop": "page",
+    "40-member-desktop": "page-member",
+    "300-broken-desktop": "page-300",
+    "4-deploy-phone": "page-phone",
+}
+CHECKED_ROWS = 40
+AXE = ROOT / ".venv" / "node" / "node_modules" / "axe-core" / "axe.min.js"
+
+COUNT_SHIFTS = """() => {
+  window.shifts = [];
+  new PerformanceObserver((list) => {
+    // A number that gets another digit grows to the left, within its cell.
+    const moved = list.getEntries().flatMap((each) => each.sources).filter((each) => each.node?.nodeType === 1);
+    const jumped = moved.filter((each) => each.previousRect.y !== each.currentRect.y);
+    shifts.push(...jumped.map((each) => each.node.outerHTML));
+  }).observe({type: "layout-shift"});
+}"""
+
+
+class Views:
+    """Looks at one cluster."""
+
+    def __init__(self, browser: Browser, shop: Shop, members: int) -> None:
+        self.browser, self.shop, self.members = browser, shop, members
+        self.faults: list[str] = []
+
+    def name(self, member: str, host: str = "a1") -> str:
+        return f"{member}@{host}" if len(self.shop.hosts) > 1 else member
+
+    def each(self, scene: str, *, scheme: str = "light") -> Iterator[Page]:
+        """Yield a page of each size; photograph it and note its faults when the caller has prepared it."""
+        for size in SIZES:
+            with opened(self.browser, self.shop.url, size=size, color_scheme=scheme) as page:
+                yield page
+                name = f"{self.members}-{scene}-{size}"
+                page.mouse.move(0, 0)
+                page.screenshot(path=(picture := self.shop.directory / f"{name}.png"))
+                if (folder := os.environ.get("QUAESTOR_PICTURES")) and name in IN_THE_DOCUMENTATION:
+                    shutil.copy(picture, Path(folder) / f"{IN_THE_DOCUMENTATION[name]}.png")
+                self.faults += [f"{name}: {each}" for each in (*page.evaluate(MISFITS), *barriers(page))]
+
+
+def barriers(page: Page) -> list[str]:
+    """Return what axe finds against the rules of accessibility: contrast, names, roles, order of headings."""
+    page.evaluate(AXE.read_text())
+    # Failing members come first, and later rows repeat the markup of earlier ones. Each takes axe as long.
+    later = f"tbody tr:nth-child(n+{CHECKED_ROWS + 1})"
+    found = page.evaluate(
+        "later => axe.run({exclude: later}, {resultTypes: ['violations']}).then(r => r.violations)", later
+    )
+    return [f"{each['id']}: {node['html']}: {node['failureSummary']}" for each in found for node in each["nodes"][:2]]
+
+
+def make_up_an_hour(host: Path, member: str, memory_bytes: int) -> None:
+    """Write the hour before the test: a load that comes and goes, and memory that grows until a restart."""
+    now, chance = time.time(), random.Random(1)
+    for step in range(2, int(SPAN_S / STEP_S)):
+        load = 0.45 + 0.2 * math.sin(step / 7) + chance.uniform(-0.06, 0.06)
+        memory = memory_bytes * (1 - step / 200 if step < 25 else 2.1 - step / 55)
+        write_samples(host / "log" / "shop", now - step * STEP_S, {member: (round(3 * load, 1), int(memory), load)})
+
+
+@pytest.mark.skipif(not AXE.exists(), reason="axe is not installed; `make test-long` installs it")
+@pytest.mark.parametrize("members", HOSTS)
+def test__page__fits_and_has_no_barriers(browser: Browser, tmp_path: Path, members: int) -> None:
+    agents = usual_agents(members // HOSTS[members], tmp_path)
+    with running_shop(tmp_path, agents, hosts=HOSTS[members]) as shop:
+        views = Views(browser, shop, members)
+        look_at_healthy(views)
+        look_at_member(views)
+        if members == 4:
+            look_at_deploy(views)
+            look_without_network(views)
+        look_at_broken(views)
+    assert not views.faults, "\n".join(views.faults)
+
+
+def wait_for_figures(page: Page) -> None:
+    """Wait until each offered location has its requests a second, which takes two measurements."""
+    expect(page.locator("#services .total .rate").first).to_have_text(re.compile(r"\d"))
+    expect(page.locator("#services tbody tr", has_text="offered").locator(".rate", has_not_text=".")).to_have_count(0)
+
+
+def look_at_healthy(views: Views) -> None:
+    for page in views.each("healthy"):
+        expect(page.locator("#verdict")).to_have_text(f"All {views.members} members are serving")
+        expect(page.locator("#members tbody tr")).to_have_count(views.members)
+        wait_for_figures(page)
+    with opened(views.browser, views.shop.url) as page:
+        # The browser's own tree for screen readers has the rows that it does not paint, too.
+        nodes = page.context.new_cdp_session(page).send("Accessibility.getFullAXTree")["nodes"]
+        headers = {each["name"]["value"] for each in nodes if each.get("role", {}).get("value") == "rowheader"}
+        assert len({each for each in headers if "/" in each}) == views.members
+        page.evaluate(COUNT_SHIFTS)
+        for _ in range(2):
+            rate = page.locator("#services .total .rate").first
+            expect(rate).not_to_have_text(rate.inner_text())
+        assert page.evaluate("shifts") == []
+
+
+def look_at_member(views: Views) -> None:
+    name = views.name("Checkout/2")
+    memory_bytes = views.shop.apis[0].get("/v1/overview").document["usage"][name]["memory_bytes"]
+    make_up_an_hour(views.shop.hosts[0].directory, "Checkout/2", memory_bytes)
+    for page in views.each("member", scheme="dark"):
+        panel = open_member(page, name)
+        expect(panel.get_by_role("log")).to_contain_text("answered")
+        expect(panel.locator("#events")).to_contain_text("serving")
+        expect(panel.locator(".curve").first).to_have_attribute("d", re.compile(r"(L[\d. ]+){50}"))
+
+
+def look_at_deploy(views: Views) -> None:
+    views.shop.edit("RELEASE: one", "RELEASE: two")
+    assert views.shop.apis[0].post("/v1/apply", canary=1, wait=60).status == 200
+    for page in views.each("deploy"):
+        expect(page.locator("#configuration")).to_contain_text("1 of 3 members has it")
+        wait_for_figures(page)
+    for page in views.each("history", scheme="dark"):
+        press(page, "History")
+        expect(page.get_by_role("dialog")).to_contain_text("2: canary")
+    assert views.shop.apis[0].post("/v1/abort", wait=60).status == 200
+
+
+def look_without_network(views: Views) -> None:
+    for page in views.each("away"):
+        page.route("**/v1/**", lambda request: request.abort())
+        # The browser keeps a stream that is open, so the page must connect anew.
+        set_hidden(page, is_hidden=False)
+        expect(page.locator("#verdict")).to_contain_text("The API does not answer")
+
+
+def look_at_broken(views: Views) -> None:
+    shop, mailer = views.shop, views.name("Mailer/1")
+    shop.kill(views.name("Checkout/3"))
+    if views.members > 4:
+        shop.make_fail(views.name("Invoices/1", "a2"), "KeyError: 'EUR'")
+        shop.apis[0].post("/v1/drain", select=views.name("Search/2"))
+    shop.make_fail(mailer, "ConnectionRefusedError: [Errno 111] smtp.internal:587")
+    if views.members == 300:
+        shop.hosts[2].cut_power()
+    for page in views.each("broken"):
+        expect(row(page, mailer)).to_contain_text("backing off")
+        expect(row(page, views.name("Checkout/3"))).to_contain_text("serving")
+        expect(page.locator("#services tbody tr", has_text="pending")).to_have_count(0)
+        expect(page.locator("#members tbody tr").first).to_have_class("bad")
+        expect(page.locator("#problems li").first).to_be_in_viewport()
+        expect(page.locator("#verdict")).to_contain_text("Host a3" if views.members == 300 else "failing")
+        wait_for_figures(page)
+    for page in views.each("failing-member"):
+        expect(open_member(page, mailer).get_by_role("log")).to_contain_text("smtp.internal")

@@ -1,0 +1,99 @@
+"""Names, reasons and logs stay text, whatever they hold."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+from testbed.browser import MISFITS, SIZES, confirm, open_member, opened, press, row
+from testbed.shop import Shop, program, running_shop
+
+pytestmark = pytest.mark.long
+
+MARKUP = "<img src=x onerror=alert(1)>&amp;<b>bold</b>"
+NAMES = ("<i>&amp;#?x=1", "服务", "خدمة", "__proto__", "Long" * 15)
+
+LINES = {
+    MARKUP.encode(): MARKUP,
+    b"\x1b[31mred\x1b[0m and \x1b]0;title\x07 \x00\x08": r"red and \x1b]0;title\x07 \x00\x08",
+    "safe\u202egnp.exe".encode(): r"safe\u202egnp.exe",
+    "日本語 עברית हिन्दी 👩\u200d💻".encode(): "日本語 עברית हिन्दी 👩\u200d💻",
+    b"not UTF-8: \xff\xfe": "not UTF-8: \ufffd\ufffd",
+    b"10%\r50%\r100%": "100%",
+    b"from Windows\r": "from Windows",
+    b"\tindented   and spaced": "\tindented   and spaced",
+    b"data: {}": "data: {}",
+}
+"""What a member writes, and what the page shows."""
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    folder = tmp_path_factory.mktemp("shop")
+    with running_shop(folder, "".join(program(name, 1, folder) for name in (*NAMES, "Writer", "Failing"))) as found:
+        found.make_fail("Failing/1", f"Error: {MARKUP} `ls` {'x' * 5000}")
+        yield found
+
+
+@pytest.fixture
+def page(browser: Browser, shop: Shop) -> Iterator[Page]:
+    with opened(browser, shop.url) as found:
+        yield found
+        assert found.locator("body :is(img, i, script)").count() == 0
+
+
+@pytest.mark.parametrize("agent", NAMES)
+def test__name__is_shown_opened_and_commanded(page: Page, agent: str) -> None:
+    expect(row(page, f"{agent}/1").get_by_role("link")).to_have_text(f"{agent}/1")
+    panel = open_member(page, f"{agent}/1")
+    expect(panel.get_by_role("log")).to_contain_text("started")
+    press(panel, "Restart")
+    expect(page.get_by_role("dialog").get_by_role("heading")).to_have_text(f"Restart {agent}/1?")
+    confirm(page, "Restart")
+    expect(panel.locator("#events")).to_contain_text("restarted by deploy-bot")
+
+
+def test__reason__is_text_in_each_place(page: Page) -> None:
+    panel = open_member(page, "Failing/1")
+    for place in (row(page, "Failing/1"), page.locator("#problems"), panel.locator("dl"), panel.locator("#events")):
+        expect(place).to_contain_text(f"Error: {MARKUP} `ls`")
+
+
+def test__log__shows_each_line_as_a_terminal_would_without_obeying_it(page: Page, shop: Shop) -> None:
+    log = open_member(page, "Writer/1").get_by_role("log")
+    expect(log).to_contain_text("started")
+    shop.say("Writer", b"".join(line + b"\n" for line in LINES) + b"y" * 200_000 + b"\n")
+    rest = log.get_by_role("button", name="199,000 more characters")
+    expect(rest).to_be_visible()
+    assert log.locator("span").all_text_contents()[1:-1] == list(LINES.values())
+    rest.click()
+    assert log.locator("span").last.text_content() == "y" * 200_000
+    assert page.evaluate(MISFITS) == []
+
+
+def test__address_with_markup__is_text(page: Page, shop: Shop) -> None:
+    page.goto(f"{shop.url}#member=<img src=x>%1b")
+    expect(page.locator("#member-name")).to_have_text(r"<img src=x>\x1b")
+
+
+@pytest.mark.parametrize("size", SIZES)
+def test__long_texts__widen_nothing(browser: Browser, shop: Shop, size: str) -> None:
+    with opened(browser, shop.url, size=size) as page:
+        expect(page.locator("#problems")).to_contain_text("xxxx")
+        page.screenshot(path=shop.directory / f"texts-{size}.png")
+        assert page.evaluate(MISFITS) == []
+        for name in ("Failing/1", f"{NAMES[-1]}/1"):
+            panel = open_member(page, name)
+            expect(panel.get_by_role("log")).to_contain_text("started")
+            page.screenshot(path=shop.directory / f"texts-{name[:4]}-{size}.png")
+            assert page.evaluate(MISFITS) == []
+            press(panel, "Close")
+
+
+def test__browser__refuses_markup_from_a_text(browser: Browser, shop: Shop) -> None:
+    with browser.new_context() as context:
+        page = context.new_page()
+        page.goto(shop.url)
+        refusal = page.evaluate("() => { try { document.body.innerHTML = '<b>' } catch (error) { return error.name } }")
+        assert refusal == "TypeError"

@@ -1,0 +1,69 @@
+"""How long daemons stay that keep an etcd together, and what survives when one of them ends in any way."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+
+import pytest
+from testbed.peer_hosts import PeerHost, PeerHosts
+from testbed.waiting import wait_until
+
+pytestmark = pytest.mark.long
+
+
+def token(host: PeerHost) -> int:
+    """Return the token of the present term, as a host knows it; 0: no member leads."""
+    return int((host.groups.group().get("leader") or {"token": 0})["token"])
+
+
+def members(host: PeerHost) -> set[str]:
+    """Return the members that a host knows."""
+    return {each["identifier"] for each in host.groups.group().get("peers", ())}
+
+
+def noted(host: PeerHost) -> str:
+    """Return what a daemon has noted about etcds that it keeps for other hosts alone."""
+    note = host.folder / "kept.json"
+    return note.read_text() if note.exists() else ""
+
+
+def test__host_without_members__keeps_its_etcd_until_all_have_ended(hosts: PeerHosts) -> None:
+    for host in hosts:
+        host.groups.start_daemon("--idle", "10", inside=host.prefix)
+    first, second, third = hosts.start(lease_s=2)
+    third.kill()
+    second.kill()
+    wait_until(lambda: members(hosts[0]) == {"host1"}, what="the other members to leave")
+    # Its daemon stays, so that there is a majority.
+    assert first.ask("cluster.state('stock').update({'apples': 5})")["answer"] is None
+    for host in hosts[1:]:
+        wait_until(lambda host=host: "10.77.0.1" in noted(host), what="the note for the next daemon")
+    for host in hosts[1:]:
+        os.kill(host.groups.daemon(), signal.SIGKILL)
+    wait_until(lambda: first.ask("cluster.state('stock').read('apples')").get("answer") == 5, what="the majority")
+    first.kill()
+    for host in hosts:
+        wait_until(lambda host=host: host.groups.show() is None, what="the end of all daemons")
+
+
+def test__daemon_of_the_leader_ends_for_an_upgrade__the_term_goes_on(hosts: PeerHosts) -> None:
+    # The next daemon and its etcd need some seconds on a busy machine.
+    hosts.start(lease_s=60)
+    leader = next(host for host in hosts if host.groups.group()["leader"]["identifier"] == f"host{host.number + 1}")
+    before, daemon = token(leader), leader.groups.daemon()
+    os.kill(daemon, signal.SIGTERM)
+    wait_until(lambda: (leader.groups.show() or {"pid": daemon})["pid"] != daemon, what="the next daemon")
+    wait_until(lambda: len(members(leader)) == 3, what="all members")
+    assert {token(host) for host in hosts} == {before}
+
+
+def test__folder_of_a_daemon_is_removed__the_host_begins_anew_and_gets_all_data(hosts: PeerHosts) -> None:
+    first, _, third = hosts.start(lease_s=2)
+    first.ask("cluster.state('stock').update({'apples': 5})")
+    daemon = hosts[2].groups.daemon()
+    shutil.rmtree(hosts[2].folder)
+    wait_until(lambda: (hosts[2].groups.show() or {"pid": daemon})["pid"] != daemon, what="the next daemon")
+    wait_until(lambda: members(hosts[2]) == {"host1", "host2", "host3"}, what="all members")
+    assert third.ask("cluster.state('stock').read('apples')")["answer"] == 5

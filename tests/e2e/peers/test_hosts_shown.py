@@ -1,0 +1,43 @@
+"""Operators see which of the hosts that keep an etcd together is missing, and what this means."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from testbed.command_line import quaestor
+from testbed.peer_hosts import PeerHost, PeerHosts
+from testbed.waiting import wait_until
+
+pytestmark = pytest.mark.long
+
+
+def said(host: PeerHost) -> str:
+    """Return what `quaestor peers` says on a host."""
+    return quaestor("peers", environment={"QUAESTOR_PEERS_DIR": str(host.folder)}).out
+
+
+def expect(host: PeerHost, *texts: str) -> None:
+    wait_until(lambda: all(text in said(host) for text in texts), what=f"{texts} in the list")
+
+
+def test__hosts_that_are_missing__are_named_with_the_consequence(hosts: PeerHosts) -> None:
+    first, second, third = hosts
+    members = [host.begin(hosts=hosts.addresses, lease_s=2) for host in (first, second)]
+    expect(first, f"the first start needs all hosts at once, and {third.address}:7170 does not answer")
+    expect(first, "not joined yet: shop/host1 (pid ")
+    for member in (*members, third.begin(hosts=hosts.addresses, lease_s=2)):
+        member.expect(joined=...)
+    third.kill()
+    expect(first, f"host {third.address}:7170 ", "the other 2 of 3 hosts keep the groups going", "leads")
+    second.kill()
+    lost = f"{second.address}:7170 and {third.address}:7170 do not answer"
+    expect(first, f"no member here leads: no majority: {lost}, and 1 must come back")
+    second.boot()
+    second.begin(hosts=hosts.addresses, lease_s=2).expect(joined=...)
+    expect(first, "the other 2 of 3 hosts")
+    events = json.loads(
+        quaestor("events", "host", "-o", "json", environment={"QUAESTOR_PEERS_DIR": str(first.folder)}).out
+    )
+    told = [each["after"] for each in events["events"] if each["subject"] == f"host at {second.address}:7170"]
+    assert told[-2:] == ["lost", "answers"]

@@ -1,0 +1,232 @@
+"""Faults in the actors and their adapters."""
+
+from __future__ import annotations
+
+from repo.mutants.planting import Fault
+
+_ACTORS = ("tests/unit/actors",)
+_CARRIER = ("tests/unit/actors/test_carrier.py", "tests/unit/core/tree/test_carried_actors.py")
+_PROCESSES = ("tests/unit/adapters/members/test_processes.py",)
+_STATE = ("tests/unit/adapters/records/test_state_file.py", "tests/unit/actors/agent/test_agent_machine.py")
+_FRAMES = (
+    "tests/unit/transport/test_sealing.py",
+    "tests/unit/transport/test_frames.py",
+    "tests/unit/transport/test_transport.py",
+)
+_HEALTH = ("tests/unit/adapters/health/test_health.py", "tests/unit/adapters/health/test_health_sharing.py")
+_FRONTEND = ("tests/unit/adapters/balancing/test_frontend.py", "tests/unit/adapters/balancing/test_balancer.py")
+_LINK = ("tests/unit/adapters/etcd/test_store_thread.py",)
+
+FAULTS_OF_ACTORS = (
+    Fault(
+        name="agent: nothing is written down",
+        file="actors/agent/supervisor.py",
+        old="            self._notes.save(self._group)\n            others",
+        new="            others",
+        tests=_ACTORS,
+    ),
+    Fault(
+        name="agent: the registry is not told again after it was replaced",
+        file="actors/agent/registrations.py",
+        old="registrations=registrations)\n        self._owner.send(self._registry, message)",
+        new="registrations=registrations)\n        _ = message",
+        tests=_ACTORS,
+    ),
+    Fault(
+        name="agent: a new prober is told nothing",
+        file="actors/agent/supervisor.py",
+        old="                self._prober = message\n                self._watch_all()",
+        new="                self._prober = message",
+        tests=_ACTORS,
+    ),
+    Fault(
+        name="agent: announces what does not serve",
+        file="actors/agent/supervisor.py",
+        old="if member.state is MemberState.SERVING]\n        found",
+        new="if member.port is not None]\n        found",
+        tests=_ACTORS,
+    ),
+    Fault(
+        name="agent: its timer is not set again",
+        file="actors/agent/supervisor.py",
+        old="        self.wake_at(DEADLINES, min((at for at in times if at is not None), default=None))\n",
+        new="        if DEADLINES not in self._wakeups:\n"
+        "            self.wake_at(DEADLINES, min((at for at in times if at is not None), default=None))\n",
+        tests=_ACTORS,
+    ),
+    Fault(
+        name="agent: duplicates are left alone",
+        file="actors/agent/supervisor.py",
+        old="            self._processes.end_duplicate(duplicate)\n",
+        new="            pass\n",
+        tests=_ACTORS,
+    ),
+    Fault(
+        name="root: a new agent supervisor misses a change",
+        file="daemon/root/root.py",
+        old="        self._send_missed_changes(name, address)\n",
+        new="",
+        tests=_ACTORS,
+    ),
+    Fault(
+        name="root: balancers do not follow the registry",
+        file="daemon/root/root.py",
+        old="            self.send(registry, Follow(follower=follower))\n",
+        new="            pass\n",
+        tests=_ACTORS,
+    ),
+    Fault(
+        name="actor: a crash is swallowed",
+        file="actors/base.py",
+        old="            self._crash(error)\n",
+        new='            self.log.error("crashed: %s", error)\n',
+        tests=_ACTORS,
+    ),
+    Fault(
+        name="actor: a moved wakeup comes at the old time",
+        file="actors/wakeups.py",
+        old="        self._times[key] = at\n",
+        new="        self._times.setdefault(key, at)\n",
+        tests=_ACTORS,
+    ),
+    Fault(
+        name="carrier: an exception of one actor ends all",
+        file="actors/carrier.py",
+        old="        except Exception as error:",
+        new="        except ZeroDivisionError as error:",
+        tests=_CARRIER,
+    ),
+    Fault(
+        name="carrier: an actor that has crashed goes on",
+        file="actors/carrier.py",
+        old="reason=reason))\n            self.discard(actor)",
+        new="reason=reason))",
+        tests=_CARRIER,
+    ),
+    Fault(
+        name="carrier: its end leaves the actors that it carried without a process",
+        file="core/tree/child_actors.py",
+        old="if c.carrier == event.name and",
+        new="if not c.carrier and c.spec.name != event.name and",
+        tests=_CARRIER,
+    ),
+    Fault(
+        name="carrier: its end counts as a failure of every actor that it carried",
+        file="core/tree/child_actors.py",
+        old="state.children[name], now, has_lost_process=True)",
+        new="state.children[name], now)",
+        tests=_CARRIER,
+    ),
+    Fault(
+        name="prober: a new supervisor does not hear what is known",
+        file="actors/agent/prober.py",
+        old="self._report(message.agent, [each for each in known if each is not None], [])",
+        new="_ = known",
+        tests=_ACTORS,
+    ),
+    Fault(
+        name="processes: adopted by pid only",
+        file="adapters/machine/watched_process.py",
+        old="    if start_ticks(process.pid) != process.start_ticks:",
+        new="    if start_ticks(process.pid) is None:",
+        tests=_PROCESSES,
+    ),
+    Fault(
+        name="processes: grandchildren live on",
+        file="adapters/members/processes.py",
+        old="        signal_group(watched, signal.SIGKILL)\n        pid, status, usage",
+        new="        pid, status, usage",
+        tests=_PROCESSES,
+    ),
+    Fault(
+        name="processes: members inherit our descriptors",
+        file="adapters/members/launching.py",
+        old="            os.set_inheritable(descriptor, False)  # noqa: FBT003 - positional only",
+        new="            os.get_inheritable(descriptor)",
+        tests=_PROCESSES,
+    ),
+    Fault(
+        name="state file: a file of another boot counts",
+        file="adapters/records/state_file.py",
+        old='(records[0].get("version"), records[0].get("boot")) != (VERSION, boot_id())',
+        new='records[0].get("version") != VERSION',
+        tests=_STATE,
+    ),
+    Fault(
+        name="state file: removed members are kept",
+        file="adapters/records/state_file.py",
+        old='yield from ({"gone": name} for',
+        new='yield from ({"left": name} for',
+        tests=_STATE,
+    ),
+    Fault(
+        name="frames: the same frame counts twice",
+        file="transport/sealing.py",
+        old="is_repeated=not self._note(sender, counter, now)",
+        new="is_repeated=self._note(sender, counter, now) and False",
+        tests=_FRAMES,
+    ),
+    Fault(
+        name="frames: old ones are accepted",
+        file="transport/sealing.py",
+        old="if not is_answer and not oldest <= sealed_at <= now + self._skew_s:",
+        new="if not is_answer and not sealed_at <= now + self._skew_s:",
+        tests=_FRAMES,
+    ),
+    Fault(
+        name="frames: the receiver's clock goes back",
+        file="transport/sealing.py",
+        old="self._booted_at = max(self._booted_at, self._wall() - self._boot())",
+        new="self._booted_at = self._wall() - self._boot()",
+        tests=_FRAMES,
+    ),
+    Fault(
+        name="frames: a sender with another clock is not told the time",
+        file="transport/transport.py",
+        old="        self._answer(connection, self._sealer.refuse(late, name))\n",
+        new="",
+        tests=_FRAMES,
+    ),
+    Fault(
+        name="events: times are not corrected when the clock was set",
+        file="adapters/records/event_log.py",
+        old='round(_booted_at() - float(document["booted"]))',
+        new="0",
+        tests=("tests/unit/adapters/records/test_event_log.py",),
+    ),
+    Fault(
+        name="frames: for another actor are accepted",
+        file="transport/sealing.py",
+        old="head + payload, destination)))",
+        new='head + payload, b"")))',
+        tests=_FRAMES,
+    ),
+    Fault(
+        name="health: a silent server counts as healthy",
+        file="adapters/health/grpc_health.py",
+        old='                self._report_silence(Health.TIMEOUT, f"no answer {within}")\n',
+        new="                pass\n",
+        tests=_HEALTH,
+    ),
+    Fault(
+        name="health: a busy server counts as hung",
+        file="adapters/health/grpc_health.py",
+        old="            if is_alive:\n",
+        new="            if not is_alive:\n",
+        tests=("tests/unit/adapters/health/test_busy_servers.py",),
+    ),
+    Fault(
+        name="frontend: negative counts are answered",
+        file="adapters/balancing/frontend.py",
+        old="    if max_count < 0:\n",
+        new="    if max_count < -(2**31):\n",
+        tests=_FRONTEND,
+    ),
+    Fault(
+        name="store thread: the next store is not tried",
+        file="adapters/etcd/store_thread.py",
+        old="            self._stores.append(self._stores.pop(0))\n",
+        new="            pass\n",
+        tests=_LINK,
+    ),
+)

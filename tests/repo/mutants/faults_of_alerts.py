@@ -1,0 +1,97 @@
+"""Faults in what people hear of incidents, and when."""
+
+from __future__ import annotations
+
+from repo.mutants.planting import Fault
+
+_DECIDED = ("tests/unit/core/alerts/test_incidents.py", "tests/unit/core/alerts/test_incidents_model.py")
+_TOLD = ("tests/unit/actors/alerts/test_notifier.py",)
+_SENT = ("tests/unit/adapters/alerts/test_sending.py",)
+_OF_HOSTS = ("tests/unit/actors/alerts/test_alert_conditions.py",)
+
+FAULTS_OF_ALERTS = (
+    Fault(
+        name="alerts: an incident is over as soon as one of its members is well",
+        file="core/alerts/incidents.py",
+        old="if not is_early and lasting.isdisjoint(incident.subjects)",
+        new="if not is_early and not lasting.issuperset(incident.subjects)",
+        tests=_DECIDED,
+    ),
+    Fault(
+        name="alerts: after a restart everything is well that nobody has reported yet",
+        file="core/alerts/incidents.py",
+        old="    is_early = now < state.restored_at + RESTORED_S\n",
+        new="    is_early = False\n",
+        tests=_DECIDED,
+    ),
+    Fault(
+        name="alerts: members that fail one after the other are a message each",
+        file="core/alerts/incidents.py",
+        old="told_at.get(kind, -math.inf) + PAUSE_S)",
+        new="told_at.get(kind, -math.inf))",
+        tests=_DECIDED,
+    ),
+    Fault(
+        name="alerts: a member that serves for a moment begins anew",
+        file="core/alerts/incidents.py",
+        old="        due_at = min(due_at, before.due_at)\n",
+        new="        due_at = max(due_at, before.due_at)\n",
+        tests=_DECIDED,
+    ),
+    Fault(
+        name="alerts: a member that an operator has started counts as well at once",
+        file="actors/alerts/alert_conditions.py",
+        old="            if one.failures or at < one.since + STEADY_S:\n",
+        new="            if one.failures:\n",
+        tests=_TOLD,
+    ),
+    Fault(
+        name="alerts: members of an agent that is given up are told one by one",
+        file="actors/alerts/alert_conditions.py",
+        old="if name in given_up or (",
+        new="if (",
+        tests=_TOLD,
+    ),
+    Fault(
+        name="alerts: messages are sent before they are written down",
+        file="actors/alerts/notifier_actor.py",
+        old="        self._save()\n        self._send_due()\n\n    def _output",
+        new="        self._send_due()\n\n    def _output",
+        tests=_TOLD,
+    ),
+    Fault(
+        name="alerts: the end of a cluster waits for others that may fail",
+        file="core/alerts/incidents.py",
+        old="is_last=seen.is_last)",
+        new="is_last=False)",
+        tests=_DECIDED,
+    ),
+    Fault(
+        name="alerts: a redirected message is sent to another server",
+        file="adapters/alerts/webhook.py",
+        old="urllib.request.build_opener(_NoRedirects)",
+        new="urllib.request.build_opener()",
+        tests=_SENT,
+    ),
+    Fault(
+        name="alerts: a refusal shows the secret address",
+        file="adapters/alerts/sending.py",
+        old="    problem = Masker(hidden).mask(problem)\n",
+        new="",
+        tests=_SENT,
+    ),
+    Fault(
+        name="alerts: mails to other machines need no TLS",
+        file="adapters/alerts/mail.py",
+        old="        if not _is_here(server):\n",
+        new="        if not _is_here(server) and server.has_extn('starttls'):\n",
+        tests=_SENT,
+    ),
+    Fault(
+        name="alerts: every host reports a lost one",
+        file="actors/alerts/alert_conditions.py",
+        old="    is_first = next(there, own) == own\n",
+        new="    is_first = True\n",
+        tests=_OF_HOSTS,
+    ),
+)

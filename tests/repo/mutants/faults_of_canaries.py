@@ -1,0 +1,68 @@
+"""Faults in what operators see of a changed configuration, and in `promote` and `abort`."""
+
+from __future__ import annotations
+
+from repo.mutants.planting import Fault
+
+_SHOWN = ("tests/unit/operations/views/test_changes_rendering.py",)
+_KEPT = ("tests/unit/daemon/launcher/test_changes.py",)
+_DECIDED = ("tests/e2e/clusters/test_canaries.py",)
+
+FAULTS_OF_CANARIES = (
+    Fault(
+        name="canaries: failures before a successor took over count for it",
+        file="operations/views/canary.py",
+        old='_BEGINNINGS = frozenset({"starting", "serving"})',
+        new='_BEGINNINGS = frozenset({"starting", "serving", "successor starting"})',
+        tests=_SHOWN,
+    ),
+    Fault(
+        name="canaries: the end of a former process counts as a failure",
+        file="operations/views/canary.py",
+        old=" and not event.after.startswith(_FORMER)]",
+        new="]",
+        tests=_SHOWN,
+    ),
+    Fault(
+        name="canaries: agents without a change are compared",
+        file="operations/views/canary.py",
+        old="if agent.affected and not agent.is_one_off",
+        new="if not agent.is_one_off",
+        tests=_SHOWN,
+    ),
+    Fault(
+        name="canaries: a former failure is told although the files have faults by now",
+        file="operations/views/changes.py",
+        old="    if refused or change is None or not change.differs:\n",
+        new="    if change is None or not change.differs:\n",
+        tests=_SHOWN,
+    ),
+    Fault(
+        name="canaries: a successor of the launcher gives the configuration to all members",
+        file="daemon/launcher/changes.py",
+        old="                canary=entry.canary,\n",
+        new="",
+        tests=_KEPT,
+    ),
+    Fault(
+        name="canaries: an abort without a trial takes the good configuration back",
+        file="daemon/launcher/changes.py",
+        old="if self._good is None or (self.change is None and not is_paused):",
+        new="if self._good is None:",
+        tests=_KEPT,
+    ),
+    Fault(
+        name="canaries: promote ends before the other members have followed",
+        file="operations/actions/trial.py",
+        old="goals=decision.goals, configuration=wanted)",
+        new="configuration=None)",
+        tests=_DECIDED,
+    ),
+    Fault(
+        name="canaries: abort replaces the members that have kept the last good configuration",
+        file="operations/actions/trial.py",
+        old="Step.ABORT, before, change, [each for each in _affected(before) if each.is_changed])",
+        new="Step.ABORT, before, change, [each for each in _affected(before) if not each.is_changed])",
+        tests=_DECIDED,
+    ),
+)

@@ -1,0 +1,160 @@
+"""Faults in the answers of DNS, and in what the balancer knows of servers without gRPC."""
+
+from __future__ import annotations
+
+from repo.mutants.planting import Fault
+
+_NAMES = ("tests/unit/core/dns/test_dns_names.py",)
+_CHOICE = ("tests/unit/core/dns/test_dns_choice.py",)
+_ANSWERS = ("tests/unit/adapters/dns/test_dns_answers.py",)
+_SERVER = ("tests/unit/adapters/dns/test_dns_server.py",)
+
+FAULTS_OF_DNS = (
+    Fault(
+        name="dns: gRPC takes locations for balancers",
+        file="core/dns/names.py",
+        old="if of_srv is not None and of_srv[1] == _BALANCERS_OF_GRPC:",
+        new="if of_srv is None and name == _BALANCERS_OF_GRPC:",
+        tests=_NAMES,
+    ),
+    Fault(
+        name="dns: a name above services does not exist",
+        file="core/dns/names.py",
+        old='known == wanted or known.endswith(f".{name}")',
+        new="known == wanted",
+        tests=_NAMES,
+    ),
+    Fault(
+        name="dns: the last of several services gets the name",
+        file="core/dns/names.py",
+        old="service=min(found)",
+        new="service=found[-1]",
+        tests=_NAMES,
+    ),
+    Fault(
+        name="dns: the handed out location gets a low weight",
+        file="core/dns/choice.py",
+        old="    load = replace(entry.candidate, handed_out=0).load\n",
+        new="    load = entry.candidate.load\n",
+        tests=_CHOICE,
+    ),
+    Fault(
+        name="dns: the best location is not the first one",
+        file="adapters/dns/answers.py",
+        old="        places.sort(key=lambda place: place.choice.location not in best)\n",
+        new="        places.sort(key=lambda place: place.choice.location in best)\n",
+        tests=_ANSWERS,
+    ),
+    Fault(
+        name="dns: a question without an answer counts as a request",
+        file="adapters/dns/answers.py",
+        old="        if not places:\n",
+        new="        if not choices:\n",
+        tests=_ANSWERS,
+    ),
+    Fault(
+        name="dns: dnspython shuffles the addresses",
+        file="adapters/dns/answers.py",
+        old="prefer_truncation=True, want_shuffle=False",
+        new="prefer_truncation=True",
+        tests=_ANSWERS,
+    ),
+    Fault(
+        name="dns: two servers answer each other for ever",
+        file="adapters/dns/answers.py",
+        old="        if query.flags & dns.flags.QR:\n",
+        new="        if query.flags & dns.flags.TC:\n",
+        tests=_ANSWERS,
+    ),
+    Fault(
+        name="dns: a long answer is not cut for UDP",
+        file="adapters/dns/answers.py",
+        old="min(query.payload, UDP_BYTES) if is_udp else TCP_BYTES",
+        new="TCP_BYTES",
+        tests=_ANSWERS,
+    ),
+    Fault(
+        name="dns: a balancer without a view says that a service does not exist",
+        file="adapters/dns/answers.py",
+        old="if not self._discovery.is_informed:",
+        new="if self._discovery.view is None:",
+        tests=_ANSWERS,
+    ),
+    Fault(
+        name="dns: a server without gRPC stays in the answers after its end",
+        file="adapters/dns/location_watch.py",
+        old="            if not accepts:\n                self.without_grpc.discard(key)\n",
+        new="            if not accepts:\n",
+        tests=_SERVER,
+    ),
+    Fault(
+        name="dns: a server without gRPC hears of it all the time",
+        file="adapters/dns/location_watch.py",
+        old="                self._by_grpc.remove(key)\n                server.report = None\n",
+        new="                server.report = None\n",
+        tests=_SERVER,
+    ),
+    Fault(
+        name="dns: a server without gRPC is not found again",
+        file="adapters/dns/location_watch.py",
+        old="(not accepts or self._loop.time() >= grpc_at)",
+        new="self._loop.time() >= grpc_at",
+        tests=_SERVER,
+    ),
+    Fault(
+        name="dns: a server that says NOT_SERVING is named",
+        file="adapters/dns/location_watch.py",
+        old="    return not any(service.has_failed for service in report.services)\n",
+        new="    return report.health is not Health.NOT_SERVING\n",
+        tests=_SERVER,
+    ),
+    Fault(
+        name="dns: a static location counts as checked",
+        file="adapters/dns/location_watch.py",
+        old="        if not key.is_static:\n",
+        new="        if key is not None:\n",
+        tests=_SERVER,
+    ),
+    Fault(
+        name="dns: multicast DNS keeps the port from us",
+        file="adapters/dns/server.py",
+        old="bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)",
+        new="bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(kind is socket.SOCK_STREAM))",
+        tests=_SERVER,
+    ),
+    Fault(
+        name="addresses: the first address of a name is taken, whether it answers or not",
+        file="adapters/connections/addresses.py",
+        old="    if len(found) == 1:\n",
+        new="    if found:\n",
+        tests=("tests/unit/adapters/connections/test_addresses.py",),
+    ),
+    Fault(
+        name="dns: refused connections stay counted",
+        file="adapters/dns/server.py",
+        old="self._open -= 1",
+        new="self._open -= is_accepted",
+        tests=("tests/unit/adapters/dns/test_dns_server.py",),
+    ),
+    Fault(
+        name="dns: any number of questions may wait",
+        file="adapters/dns/server.py",
+        old="self._waiting < QUESTIONS_AT_ONCE",
+        new="True",
+        tests=("tests/unit/adapters/dns/test_dns_server.py",),
+    ),
+    Fault(
+        name="dns: answered questions stay counted",
+        file="adapters/dns/server.py",
+        old="self._waiting -= 1",
+        new="pass",
+        tests=("tests/unit/adapters/dns/test_dns_server.py",),
+    ),
+    Fault(
+        name="dns: any number of connections are served",
+        file="adapters/dns/server.py",
+        old="self._open <= CONNECTIONS",
+        new="True",
+        tests=("tests/unit/adapters/dns/test_dns_server.py",),
+    ),
+)

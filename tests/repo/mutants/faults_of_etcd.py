@@ -1,0 +1,61 @@
+"""Faults in the care for etcd: what it has confirmed is lost, or damaged data spread."""
+
+from __future__ import annotations
+
+from repo.mutants.planting import Fault
+
+_CARE = ("tests/unit/core/etcd/test_etcd_known_bugs.py",)
+_UPKEEP = ("tests/unit/core/etcd/test_etcd_upkeep.py",)
+_DAMAGE = ("tests/unit/core/etcd/test_etcd_damage.py",)
+
+FAULTS_OF_ETCD = (
+    Fault(
+        name="etcd: a timer saves the database in the midst of a change",
+        file="core/etcd/faults.py",
+        old="return _ATTENDED if is_attended else UNATTENDED",
+        new="return ()",
+        tests=_CARE,
+    ),
+    Fault(
+        name="etcd: a change counts as confirmed before it is on the disk",
+        file="adapters/etcd/store.py",
+        old="connection.answers_early = is_old and",
+        new="connection.answers_early = False and",
+        tests=("tests/unit/adapters/etcd/test_store_etcd_stale_leader.py",),
+    ),
+    Fault(
+        name="etcd: many changes are forgotten at once",
+        file="core/etcd/upkeep.py",
+        old="return (*range(state.compacted + STEP, oldest, STEP), oldest)",
+        new="return (oldest,)",
+        tests=_UPKEEP,
+    ),
+    Fault(
+        name="etcd: the history is limited by count alone",
+        file="core/etcd/upkeep.py",
+        old="(growth > rules.history_bytes or status.is_full)",
+        new="status.is_full",
+        tests=_UPKEEP,
+    ),
+    Fault(
+        name="etcd: a host gives up its data for those of a minority",
+        file="core/etcd/damage.py",
+        old="majority_of(1 + len(others))",
+        new="2",
+        tests=_DAMAGE,
+    ),
+    Fault(
+        name="etcd: a host that has forgotten less than others has damaged data",
+        file="core/etcd/damage.py",
+        old="if each is not None and each[1] == own[1]",
+        new="if each is not None",
+        tests=_DAMAGE,
+    ),
+    Fault(
+        name="etcd: changes are taken again while a host has other data",
+        file="core/etcd/damage.py",
+        old="return Duty.GO_ON if len(known) == 1 else Duty.WAIT",
+        new="return Duty.GO_ON",
+        tests=_DAMAGE,
+    ),
+)

@@ -1,0 +1,74 @@
+"""Faults in the treatment of unfinished files, and in the start of a launcher."""
+
+from __future__ import annotations
+
+from repo.mutants.planting import Fault
+
+_FILES = ("tests/unit/daemon/launcher/test_unfinished_files.py",)
+_BOOT = ("tests/unit/daemon/launcher/test_configuration_after_boot.py",)
+
+FAULTS_OF_LAUNCHES = (
+    Fault(
+        name="launches: an open file is read as it is",
+        file="adapters/machine/file_writers.py",
+        old="return True if isinstance(error, BlockingIOError) else None",
+        new="return False if isinstance(error, BlockingIOError) else None",
+        tests=_FILES,
+    ),
+    Fault(
+        name="launches: a file that has changed during the reading counts",
+        file="adapters/machine/file_writers.py",
+        old=" or _differs(file, content)",
+        new="",
+        tests=_FILES,
+    ),
+    Fault(
+        name="launches: an emptied file counts",
+        file="daemon/launcher/configuration_source.py",
+        old="elif emptied is not None:",
+        new="elif False:",
+        tests=_FILES,
+    ),
+    Fault(
+        name="launches: a removal counts at once",
+        file="core/changes/unfinished_files.py",
+        old="REMOVAL_WAIT_S: Final = 10.0",
+        new="REMOVAL_WAIT_S: Final = 0.0",
+        tests=_FILES,
+    ),
+    Fault(
+        name="launches: a launch needs valid files",
+        file="cli/starting.py",
+        old="return Start(reading=in_force, refusal=str(files))",
+        new="raise files",
+        tests=_FILES,
+    ),
+    Fault(
+        name="launches: the watch forgets the files that a launch has refused",
+        file="daemon/launcher/configuration_source.py",
+        old="self._files.count_as_changed()",
+        new="pass",
+        tests=_FILES,
+    ),
+    Fault(
+        name="launches: a boot ends all secrets",
+        file="adapters/records/kept_secrets.py",
+        old="bounded.write(lasting, _write_lasting, lasting, wanted)",
+        new="pass",
+        tests=_BOOT,
+    ),
+    Fault(
+        name="launches: secrets in memory reach the disk",
+        file="adapters/records/kept_secrets.py",
+        old="and not mounts.may_be_in_memory(paths.stat(name).st_dev)",
+        new="",
+        tests=_BOOT,
+    ),
+    Fault(
+        name="launches: the start waits for members that cannot start",
+        file="core/tree/readiness.py",
+        old=" or name in blocked for",
+        new=" for",
+        tests=("tests/unit/core/tree/test_readiness.py",),
+    ),
+)

@@ -1,0 +1,67 @@
+"""Faults in messages between members: handled twice, by the wrong member, or kept for ever."""
+
+from __future__ import annotations
+
+from repo.mutants.planting import Fault
+
+_ONE_MACHINE = ("tests/e2e/peers/test_messages.py",)
+_HOSTS = ("tests/e2e/peers/test_messages_hosts.py",)
+
+FAULTS_OF_MESSAGES = (
+    Fault(
+        name="messages: a later member of the same name handles what the former one may have handled",
+        file="cluster/inbox.py",
+        old='return letter["is_repeat"] and not letter["to_leader"]',
+        new='return False and not letter["to_leader"]',
+        tests=_ONE_MACHINE,
+    ),
+    Fault(
+        name="messages: a message is forgotten when its sender gives up",
+        file="cluster/inbox.py",
+        old='letter["until"] + SPARE_S',
+        new='letter["until"]',
+        tests=_ONE_MACHINE,
+    ),
+    Fault(
+        name="messages: a late copy of a message is handled",
+        file="cluster/inbox.py",
+        old='not is_known and now < letter["until"]',
+        new="not is_known",
+        tests=_ONE_MACHINE,
+    ),
+    Fault(
+        name="messages: functions that ask each other wait for each other",
+        file="cluster/inbox.py",
+        old="if get_ident() not in self._threads:",
+        new="if True:",
+        tests=_ONE_MACHINE,
+    ),
+    Fault(
+        name="messages: the next leader does not learn that a question is a repeat",
+        file="peers/messages.py",
+        old='letter["is_repeat"] |= answer["kind"] == CUT',
+        new="pass",
+        tests=_ONE_MACHINE,
+    ),
+    Fault(
+        name="messages: a leader that hangs keeps its questions",
+        file="peers/messages.py",
+        old="return is_silent and leader is not None and leader.value != name",
+        new="return False",
+        tests=_ONE_MACHINE,
+    ),
+    Fault(
+        name="messages: a lost connection between hosts ends a question",
+        file="peers/messages.py",
+        old='return {"kind": CUT, "reason": str(error)}',
+        new='return {"kind": "lost", "reason": str(error)}',
+        tests=_HOSTS,
+    ),
+    Fault(
+        name="messages: strangers reach the daemon over TLS",
+        file="peers/links.py",
+        old="require_client_auth=True",
+        new="require_client_auth=False",
+        tests=_HOSTS,
+    ),
+)

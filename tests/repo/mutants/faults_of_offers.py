@@ -1,0 +1,109 @@
+"""Faults in the wait for balancers before an old process stops, and in the comparison of calls."""
+
+from __future__ import annotations
+
+from repo.mutants.planting import Fault
+
+_TREE = ("tests/unit/actors/agent/test_offers.py",)
+_CALLS = ("tests/unit/core/agent/test_failing_calls.py", "tests/unit/daemon/root/test_failing_releases.py")
+
+FAULTS_OF_OFFERS = (
+    Fault(
+        name="offers: a successor takes over without an answer",
+        file="core/agent/group.py",
+        old="case Fate.TAKES_OVER if self._awaits_offer(name):",
+        new="case Fate.TAKES_OVER if False:",
+        tests=_TREE,
+    ),
+    Fault(
+        name="offers: the next member stops without an answer",
+        file="core/agent/rolling.py",
+        old="slots -= len(unfinished)",
+        new="slots -= 0",
+        tests=_TREE,
+    ),
+    Fault(
+        name="offers: the members of a removed agent do not count",
+        file="daemon/root/offer_inquiries.py",
+        old="each.replaced + leaving[each.service]",
+        new="each.replaced",
+        tests=_TREE,
+    ),
+    Fault(
+        name="offers: only the first frontend is asked",
+        file="daemon/root/offer_inquiries.py",
+        old="self._plans.spec, self._plans.balancers",
+        new="self._plans.spec, self._plans.balancers[:1]",
+        tests=_TREE,
+    ),
+    Fault(
+        name="offers: the next supervisor forgets what is unconfirmed",
+        file="adapters/records/state_file.py",
+        old="sorted(group.offers.unconfirmed)",
+        new="[]",
+        tests=_TREE,
+    ),
+    Fault(
+        name="offers: a shared port is registered anew",
+        file="actors/agent/registrations.py",
+        old="known.get(each.location, each.incarnation)",
+        new="each.incarnation",
+        tests=_TREE,
+    ),
+    Fault(
+        name="offers: a port that is handed over is withheld",
+        file="adapters/balancing/balancer.py",
+        old="SUCCESSOR_TRIES = 3",
+        new="SUCCESSOR_TRIES = 0",
+        tests=("tests/unit/adapters/balancing/test_objections.py",),
+    ),
+    Fault(
+        name="failing calls: a doubt holds up no member",
+        file="core/agent/trial.py",
+        old="    if trial.is_doubted:",
+        new="    if False:",
+        tests=_CALLS,
+    ),
+    Fault(
+        name="failing calls: a doubt holds up no commit",
+        file="core/agent/trial.py",
+        old="trial.attempts or trial.is_doubted",
+        new="trial.attempts",
+        tests=_CALLS,
+    ),
+    Fault(
+        name="failing calls: a doubt holds up no successor",
+        file="core/agent/successors.py",
+        old=" and not change.is_doubted",
+        new="",
+        tests=_CALLS,
+    ),
+    Fault(
+        name="failing calls: a moment of errors fails the change",
+        file="core/agent/failing_calls.py",
+        old="if not goes_on:",
+        new="if False:",
+        tests=_CALLS,
+    ),
+    Fault(
+        name="failing calls: the old version's latest calls do not count",
+        file="core/agent/failing_calls.py",
+        old="if not _is_higher(own, old.latest, old.margin):",
+        new="if False:",
+        tests=_CALLS,
+    ),
+    Fault(
+        name="failing calls: ejected old members look healthy",
+        file="core/agent/failing_calls.py",
+        old="members and len(ejections) == len(members)",
+        new="False",
+        tests=_CALLS[:1],
+    ),
+    Fault(
+        name="failing calls: the next supervisor forgets the old version",
+        file="adapters/records/state_file.py",
+        old="group.calls.former.items()",
+        new="()",
+        tests=_CALLS,
+    ),
+)

@@ -1,0 +1,80 @@
+"""Faults in the reports by which clients weight the members of a service, and in calls that go by xDS."""
+
+from __future__ import annotations
+
+from repo.mutants.planting import Fault
+
+_REPORTS = ("tests/unit/worker/test_orca.py",)
+
+FAULTS_OF_ORCA = (
+    Fault(
+        name="orca: a member that fails at once looks like a fast one",
+        file="worker/results.py",
+        old="if is_late or code in SERVER_ERRORS:",
+        new="if is_late:",
+        tests=_REPORTS,
+    ),
+    Fault(
+        name="orca: the report replaces the metadata of the service",
+        file="worker/counting.py",
+        old="(*(metadata or ()), *report)",
+        new="report",
+        tests=_REPORTS,
+    ),
+    Fault(
+        name="orca: a queue counts like work, so weights swing",
+        file="worker/throughput.py",
+        old="WAITING_SHARE = 0.1",
+        new="WAITING_SHARE = 1.0",
+        tests=_REPORTS,
+    ),
+    Fault(
+        name="orca: a pause makes a member look slow",
+        file="worker/throughput.py",
+        old="if self._marks and running:",
+        new="if self._marks:",
+        tests=_REPORTS,
+    ),
+    Fault(
+        name="orca: the first requests after a start decide about the weight",
+        file="worker/throughput.py",
+        old="FIRST_REPORT_S = 1.0",
+        new="FIRST_REPORT_S = 0.01",
+        tests=_REPORTS,
+    ),
+    Fault(
+        name="balancing: long calls skip the balancer although other hosts call, too",
+        file="client/choice.py",
+        old="is_explained and self._host_started >= OWN_PART * self._service_started",
+        new="is_explained",
+        tests=("tests/unit/client/test_client_choice.py",),
+    ),
+    Fault(
+        name="balancing: the calls of other processes do not count",
+        file="client/choice.py",
+        old="0 if member.row is None else self._host_calls.count_others(member.row)",
+        new="0",
+        tests=("tests/unit/client/test_client_members.py",),
+    ),
+    Fault(
+        name="balancing: errors of the caller eject a member",
+        file="client/routing.py",
+        old="else code in SERVER_ERRORS",
+        new="else code is not grpc.StatusCode.OK",
+        tests=("tests/unit/client/test_client_members.py",),
+    ),
+    Fault(
+        name="balancing: a hung balancer takes the whole time of a call",
+        file="client/routing.py",
+        old="DISCOVERY_PART = 0.25",
+        new="DISCOVERY_PART = 1.0",
+        tests=("tests/unit/client/test_client_outages.py",),
+    ),
+    Fault(
+        name="balancing: members that fail alike are ejected",
+        file="core/balancing/ejection.py",
+        old="siblings = compared = self._pool.minus(run.pool_before).minus(run.own)",
+        new="siblings = compared = Calls(self._pool.ended, 0)",
+        tests=("tests/unit/core/balancing/test_ejection.py",),
+    ),
+)

@@ -1,0 +1,69 @@
+"""Faults in the streams of the HTTP API."""
+
+from __future__ import annotations
+
+from repo.mutants.planting import Fault
+
+_STREAMS = ("tests/e2e/api/test_streams.py",)
+_EVENTS = ("tests/e2e/api/test_received_events.py",)
+_FILES = ("tests/unit/adapters/output/test_changed_files.py",)
+_FOLLOWER = ("tests/unit/adapters/output/test_output_file.py",)
+
+FAULTS_OF_STREAMS = (
+    Fault(
+        name="streams: a client that comes back misses what was written late",
+        file="web/api/received_events.py",
+        old="one.event.at >= self.since.get(one.host, 0.0)",
+        new="one.event.at >= max(self.since.values())",
+        tests=_EVENTS,
+    ),
+    Fault(
+        name="streams: the id of an event grows for ever",
+        file="web/api/received_events.py",
+        old="if at >= self.since.get(host, 0.0)}",
+        new="}",
+        tests=_EVENTS,
+    ),
+    Fault(
+        name="streams: an event of another host has another digest there",
+        file="web/api/received_events.py",
+        old='f"{event.at % 1:.3f}"',
+        new='f"{event.at:.3f}"',
+        tests=_EVENTS,
+    ),
+    Fault(
+        name="streams: they outlive their token",
+        file="web/api/streams.py",
+        old="                if not asked.is_valid():\n                    return\n",
+        new="",
+        tests=_STREAMS,
+    ),
+    Fault(
+        name="streams: files are watched after the last client has gone",
+        file="adapters/output/changed_files.py",
+        old="        if not self._readers and self._watch is not None:\n",
+        new="        if self._watch is None:\n",
+        tests=(*_FILES, *_STREAMS),
+    ),
+    Fault(
+        name="streams: a change that comes during a look is missed",
+        file="adapters/output/changed_files.py",
+        old="        self._unwatched |= {path for path in found if not self._changes.await_change(path)}\n",
+        new="",
+        tests=_FILES,
+    ),
+    Fault(
+        name="streams: nobody hears that lines are missing",
+        file="adapters/output/member_output.py",
+        old="                self.has_missed = self.is_behind = True\n",
+        new="                self.is_behind = True\n",
+        tests=_FOLLOWER,
+    ),
+    Fault(
+        name="streams: a slow client gets the same part of a rotated log again and again",
+        file="adapters/output/member_output.py",
+        old="replace(at, rotated_end=end) if is_back else replace(at, offset=end)",
+        new="at",
+        tests=_FOLLOWER,
+    ),
+)

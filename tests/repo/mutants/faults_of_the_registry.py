@@ -1,0 +1,250 @@
+"""Faults in the registration of services, and in the answers to clients."""
+
+from __future__ import annotations
+
+from repo.mutants.planting import Fault
+
+_OWN = ("tests/unit/core/registry/test_local_registry.py", "tests/unit/actors/agent/test_agent_machine.py")
+_REGISTRAR = (
+    "tests/unit/core/registry/test_registrar.py",
+    "tests/unit/core/registry/test_registrar_following.py",
+    "tests/unit/core/registry/test_registrar_view.py",
+    "tests/unit/core/registry/test_registrar_model.py",
+)
+_FOLLOWER = ("tests/unit/core/test_follower.py",)
+_KEYS = ("tests/unit/core/registry/test_location_key.py",)
+_VIEW = (
+    "tests/unit/core/balancing/test_live_view.py",
+    "tests/unit/core/balancing/test_live_view_ranked.py",
+    "tests/unit/core/balancing/test_live_view_kept_order.py",
+    "tests/unit/core/balancing/test_live_view_model.py",
+)
+_RANKING = ("tests/unit/core/balancing/test_ranking.py", "tests/unit/core/balancing/test_ranking_standing_order.py")
+_STORE = ("tests/unit/adapters/etcd/test_store_contract.py", "tests/unit/adapters/etcd/test_store_contract_watches.py")
+
+FAULTS_OF_THE_REGISTRY = (
+    Fault(
+        name="owners: an older incarnation replaces a newer one",
+        file="core/registry/local_registry.py",
+        old="if known is None or known.registration.incarnation < registration.incarnation:",
+        new="if known is None or known.registration.incarnation != registration.incarnation:",
+        tests=_OWN,
+    ),
+    Fault(
+        name="owners: a late deregistration removes a later incarnation",
+        file="core/registry/local_registry.py",
+        old=" and known.owner == owner and known.registration.incarnation <= registration.incarnation:",
+        new=" and known.owner == owner:",
+        tests=_OWN,
+    ),
+    Fault(
+        name="owners: followers are notified before all owners have announced",
+        file="core/registry/local_registry.py",
+        old="return not self.awaited",
+        new="return len(self.awaited) <= 1",
+        tests=_OWN,
+    ),
+    Fault(
+        name="owners: an announcement does not remove old registrations",
+        file="core/registry/local_registry.py",
+        old="if entry.owner != owner}",
+        new="}",
+        tests=_OWN,
+    ),
+    Fault(
+        name="store: a failed write is not repeated",
+        file="core/registry/registrar.py",
+        old="        dirty=state.dirty | frozenset(event.keys),\n",
+        new="",
+        tests=_REGISTRAR,
+    ),
+    Fault(
+        name="store: keys are not written again after the lease has ended",
+        file="core/follower.py",
+        old='return list_again(state, "the lease has ended", now), ',
+        new="return state, ",
+        tests=_REGISTRAR,
+    ),
+    Fault(
+        name="store: a watch begins one revision too late",
+        file="core/follower.py",
+        old="else state.revision + 1",
+        new="else state.revision + 2",
+        tests=_REGISTRAR,
+    ),
+    Fault(
+        name="store: keys are not listed again after a compaction",
+        file="core/follower.py",
+        old="return list_again(state, event.reason, now + FIRST_RETRY_S), None",
+        new="return resume(state, now + FIRST_RETRY_S), None",
+        tests=_REGISTRAR,
+    ),
+    Fault(
+        name="store: an answer to an older request counts",
+        file="core/follower.py",
+        old="        case _ if event.number != state.number:\n            return state, None\n",
+        new="",
+        tests=_REGISTRAR,
+    ),
+    Fault(
+        name="store: no pause after a failure",
+        file="core/follower.py",
+        old="return min(max(FIRST_RETRY_S, away_s / 5), LAST_RETRY_S)",
+        new="return 0.0",
+        tests=_REGISTRAR,
+    ),
+    Fault(
+        name="store: a check finds no lost change",
+        file="core/follower.py",
+        old="missing = frozenset(differing.difference(check.delivered))",
+        new="missing: frozenset[str] = frozenset()",
+        tests=_FOLLOWER,
+    ),
+    Fault(
+        name="store: a change that overtakes a check counts as lost",
+        file="core/follower.py",
+        old="differing.difference(check.delivered)",
+        new="differing",
+        tests=_FOLLOWER,
+    ),
+    Fault(
+        name="store: keys of other clusters are deleted",
+        file="core/registry/registrar.py",
+        old="return not _belongs_in_store(state, key) and stored is not None and stored.lease in state.own_leases",
+        new="return not _belongs_in_store(state, key) and stored is not None",
+        tests=_REGISTRAR,
+    ),
+    Fault(
+        name="store: an address that only this machine can reach is shared",
+        file="core/registry/registrar.py",
+        old="return own is not None and not own.is_local",
+        new="return own is not None",
+        tests=_REGISTRAR,
+    ),
+    Fault(
+        name="store: keys under live leases of other clusters are overwritten",
+        file="core/registry/registrar.py",
+        old="(stored.lease != state.lease and stored.lease in state.own_leases | {NO_LEASE})",
+        new="stored.lease != state.lease",
+        tests=_REGISTRAR,
+    ),
+    Fault(
+        name="store: keys are deleted before all owners have announced",
+        file="core/registry/registrar.py",
+        old="if state.is_complete and len(removals) < MAX_OPERATIONS:",
+        new="if len(removals) < MAX_OPERATIONS:",
+        tests=_REGISTRAR,
+    ),
+    Fault(
+        name="store: an old change from the watch undoes a later write",
+        file="core/registry/registrar.py",
+        old="if before is not None and event.mod_revision <= before.mod_revision:",
+        new="if before is not None and event.mod_revision < 0:",
+        tests=_REGISTRAR,
+    ),
+    Fault(
+        name="store: locations vanish right after an outage",
+        file="core/registry/registrar.py",
+        old="    return now < state.hold_until or _is_outage(state, now)",
+        new="    return False",
+        tests=_REGISTRAR,
+    ),
+    Fault(
+        name="store: held locations never expire",
+        file="core/registry/registrar.py",
+        old="expired = {location for location, each in state.held.items() if now >= each.until}",
+        new="expired: set[Location] = set()",
+        tests=_REGISTRAR,
+    ),
+    Fault(
+        name="keys: names are not escaped",
+        file="core/registry/location_key.py",
+        old='return part.replace("%", "%25").replace("/", "%2F")',
+        new='return part.replace("%", "%25")',
+        tests=_KEYS,
+    ),
+    Fault(
+        name="memory: a lease ends and its keys stay",
+        file="adapters/etcd/memory.py",
+        old="        self._apply([Delete(key=key) for key in keys])\n        del self._leases[lease]",
+        new="        self._apply([Delete(key=key) for key in keys[1:]])\n        del self._leases[lease]",
+        tests=_STORE,
+    ),
+    Fault(
+        name="memory: conditions are ignored",
+        file="adapters/etcd/memory.py",
+        old="return entry is not None and entry.lease == condition.lease",
+        new="return entry is not None",
+        tests=_STORE,
+    ),
+    Fault(
+        name="etcd: keeping a dead lease alive succeeds",
+        file="adapters/etcd/store.py",
+        old="            if kept.TTL <= 0:\n",
+        new="            if kept.TTL <= -1:\n",
+        tests=_STORE,
+    ),
+    Fault(
+        name="etcd: the answer of a replaced leader keeps leases alive",
+        file="adapters/etcd/store.py",
+        old="            if await self._leaders_term(patience_s) != kept.header.raft_term:\n                continue\n",
+        new="",
+        tests=("tests/unit/adapters/etcd/test_store_etcd_confirmation.py",),
+    ),
+    Fault(
+        name="view: a location that does not serve is handed out",
+        file="core/balancing/live_view.py",
+        old="LiveEntry(registration=self.registration, health=health, health_detail=detail, busy_candidate=busy)",
+        new="replace(self, health=health, health_detail=detail)",
+        tests=_VIEW,
+    ),
+    Fault(
+        name="view: an event of an older incarnation counts",
+        file="core/balancing/live_view.py",
+        old="return entry if entry is not None and entry.registration == registration else None",
+        new="return entry",
+        tests=_VIEW,
+    ),
+    Fault(
+        name="view: hand-outs do not count",
+        file="core/balancing/live_view.py",
+        old="groups, total = self.groups, self.total + times",
+        new="groups, total = self.groups, self.total",
+        tests=_VIEW,
+    ),
+    Fault(
+        name="view: hand-outs count for ever",
+        file="core/balancing/live_view.py",
+        old="            if now >= valid_until:\n",
+        new="            if now >= valid_until + 1e9:\n",
+        tests=_VIEW,
+    ),
+    Fault(
+        name="view: a report never gets too old",
+        file="core/balancing/live_view.py",
+        old="        if now < stale_at:\n",
+        new="        if now >= 0 or now < stale_at:\n",
+        tests=_VIEW,
+    ),
+    Fault(
+        name="view: capacity 0 is offered",
+        file="core/balancing/live_view.py",
+        old="return self.candidate is not None and self.candidate.report.request_capacity > 0",
+        new="return self.candidate is not None",
+        tests=_VIEW,
+    ),
+    Fault(
+        name="ranking: full locations rank like free ones",
+        file="core/balancing/ranking.py",
+        old="standing = 1 if candidate.is_stale else 0 if load < 1.0 else 2",
+        new="standing = 1 if candidate.is_stale else 0",
+        tests=_RANKING,
+    ),
+    Fault(
+        name="ranking: equal locations have no order",
+        file="core/balancing/ranking.py",
+        old="return (standing, load, host_load, used_at, lot, host, location.port)",
+        new="return (standing, load, host_load, used_at, lot)",
+        tests=_RANKING,
+    ),
+)

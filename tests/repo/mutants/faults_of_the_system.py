@@ -1,0 +1,186 @@
+"""Faults around the actors, and in the shells of some: the guardian, signals, doors, what the launcher is told."""
+
+from __future__ import annotations
+
+from repo.mutants.planting import Fault
+
+_GUARDIAN = ("tests/unit/daemon/launcher/test_launcher_loop.py",)
+_OPERATORS = ("tests/unit/daemon/root/test_operators.py",)
+
+FAULTS_OF_THE_SYSTEM = (
+    Fault(
+        name="guardian: a cluster that gave up has stopped in order",
+        file="daemon/launcher/loop.py",
+        old="self._failed or message.failed",
+        new="self._failed",
+        tests=_GUARDIAN,
+    ),
+    Fault(
+        name="guardian: the second Ctrl+C is as patient as the first",
+        file="daemon/launcher/loop.py",
+        old="        return Stop(force=again)\n",
+        new="        return Stop()\n",
+        tests=_GUARDIAN,
+    ),
+    Fault(
+        name="guardian: after a lost tree the configuration of the start holds again",
+        file="daemon/launcher/loop.py",
+        old="            spec=self._deploys.spec,\n",
+        new='            spec=self.__dict__.setdefault("first", self._deploys.spec),\n',
+        tests=_GUARDIAN,
+    ),
+    Fault(
+        name="guardian: a new tree does not learn of an agent that was being removed",
+        file="daemon/launcher/loop.py",
+        old="            former=self._deploys.removed,\n",
+        new="",
+        tests=_GUARDIAN,
+    ),
+    Fault(
+        name="guardian: a configuration that the root refuses holds for the next tree",
+        file="daemon/launcher/deploys.py",
+        old="            # The root reports the consequences, also a refusal.\n",
+        new="            self._use(spec)\n",
+        tests=_GUARDIAN,
+    ),
+    Fault(
+        name="guardian: members talk to the service manager, too",
+        file="daemon/launcher/loop.py",
+        old="            self._environ.pop(name, None)\n            # Actors",
+        new="            # Actors",
+        tests=_GUARDIAN,
+    ),
+    Fault(
+        name="signals: nohup does not help",
+        file="daemon/launcher/signals.py",
+        old="            if signal.getsignal(number) is not signal.SIG_IGN:\n",
+        new="            if signal.getsignal(number) is not None:\n",
+        tests=("tests/unit/daemon/launcher/test_signals.py",),
+    ),
+    Fault(
+        name="ports: a taken port of the balancer is found too late",
+        file="daemon/launcher/listening_ports.py",
+        old="if not _comes_free(host, port, patience_s):",
+        new="if patience_s and not _comes_free(host, port, patience_s):",
+        tests=("tests/unit/daemon/launcher/test_listening_ports.py",),
+    ),
+    Fault(
+        name="running: of several clusters the first one is meant",
+        file="transport/running_clusters.py",
+        old="possible_clusters([directory.name for directory in running])",
+        new="possible_clusters([directory.name for directory in running])[:1]",
+        tests=("tests/unit/transport/test_finding_clusters.py",),
+    ),
+    Fault(
+        name="cookie: one that others can read will do",
+        file="util/secret_file.py",
+        old="Rules(refused=~Flaw.NO_OWNER_READ, allowed",
+        new="Rules(refused=Flaw.PUBLIC_WRITE, allowed",
+        tests=("tests/unit/transport/test_cookie.py",),
+    ),
+    Fault(
+        name="runtime files: a cluster whose files could not be written stays hidden",
+        file="daemon/launcher/runtime_files.py",
+        old="            self.retry_at = time.monotonic() + RETRY_S\n            return\n",
+        new="            return\n",
+        tests=("tests/unit/transport/test_finding_clusters.py",),
+    ),
+    Fault(
+        name="service manager: started before the balancer listens",
+        file="daemon/launcher/service_manager.py",
+        old="actor.name == BALANCER and actor.state == ActorState.RUNNING for",
+        new="actor.name == BALANCER for",
+        tests=("tests/unit/daemon/launcher/test_service_manager.py",),
+    ),
+    Fault(
+        name="root: carries out a command with an unknown selector",
+        file="daemon/root/root.py",
+        old="if not members or chosen.unknown or",
+        new="if not members or",
+        tests=_OPERATORS,
+    ),
+    Fault(
+        name="root: a refused configuration takes effect",
+        file="daemon/root/root.py",
+        old="            if found.refusal is not None:\n                return\n",
+        new="",
+        tests=_OPERATORS,
+    ),
+    Fault(
+        name="root: a command is lost while a supervisor is replaced",
+        file="daemon/root/root.py",
+        old="        for command in self._pending.for_successor(name, self._view.members):\n",
+        new="        for command in ():\n",
+        tests=("tests/unit/daemon/root/test_actors_that_die.py",),
+    ),
+    Fault(
+        name="root: scaling is lost with the tree",
+        file="daemon/root/root.py",
+        old="            self._launcher.send(\n                Scaled(",
+        new="            print(\n                Scaled(",
+        tests=("tests/unit/cli/commands/test_commanding_members.py",),
+    ),
+    Fault(
+        name="root: removed members are shown for ever",
+        file="daemon/root/view.py",
+        old="        for name in gone:\n            self.members.pop(name, None)\n",
+        new="",
+        tests=("tests/unit/daemon/root/test_actors_that_die.py",),
+    ),
+    Fault(
+        name="root: supervisors are killed while their members finish requests",
+        file="daemon/root/child_plans.py",
+        old="        stop_s = rules.drain_s + rules.shutdown_deadline_s + margin_s\n",
+        new="        stop_s = rules.shutdown_deadline_s + margin_s\n",
+        tests=_OPERATORS,
+    ),
+    Fault(
+        name="balancer: what is gone is handed out on",
+        file="actors/balancer/balancer_actor.py",
+        old="change_registrations(added=added, removed=parts[0].removed)",
+        new="change_registrations(added=added, removed=())",
+        tests=("tests/unit/actors/balancer/test_balancer_actor.py",),
+    ),
+    Fault(
+        name="balancer: takes the first part of the registry for all of it",
+        file="actors/balancer/balancer_actor.py",
+        old="        if change.more:\n            return\n",
+        new="",
+        tests=("tests/unit/actors/balancer/test_balancer_actor.py",),
+    ),
+    Fault(
+        name="prober: members are checked as before once the checks are configured otherwise",
+        file="actors/agent/prober.py",
+        old="if before.request == request:",
+        new="if before.request.incarnation == request.incarnation:",
+        tests=_OPERATORS,
+    ),
+    Fault(
+        name="registry: a supervisor that was replaced is listened to",
+        file="actors/registry/registry_actor.py",
+        old="        return message.introduction < newest\n",
+        new="        return message.introduction < 0\n",
+        tests=("tests/unit/daemon/root/test_late_messages.py",),
+    ),
+    Fault(
+        name="floating: a late grant of a dead coordinator counts",
+        file="daemon/root/floating_agents.py",
+        old="        if grant.number <= self._grant.number:\n",
+        new="        if grant.number == self._grant.number:\n",
+        tests=("tests/unit/actors/hosts/test_floating_actors.py",),
+    ),
+    Fault(
+        name="metrics: restarts are counted for the next member",
+        file="actors/metrics/families.py",
+        old="start=(_number_of(member) - 1) * len(KINDS))",
+        new="start=_number_of(member) * len(KINDS))",
+        tests=("tests/unit/actors/metrics/test_metrics_families.py",),
+    ),
+    Fault(
+        name="agent: its own timeout of checks is ignored",
+        file="core/agent/rules.py",
+        old="cluster.response_timeout_s if probe.timeout_s is None else probe.timeout_s,",
+        new="cluster.response_timeout_s,",
+        tests=("tests/unit/core/agent/test_rules.py", "tests/unit/daemon/root/test_stories.py"),
+    ),
+)

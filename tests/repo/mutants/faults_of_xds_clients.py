@@ -1,0 +1,83 @@
+"""Faults in what operators see of the clients that use xDS, and in the bootstrap of such clients."""
+
+from __future__ import annotations
+
+from repo.mutants.planting import Fault
+
+_NEWS = ("tests/unit/core/xds/test_xds_repeated.py",)
+_LISTED = ("tests/unit/actors/balancer/test_xds_clients.py",)
+_COMMANDS = ("tests/unit/cli/commands/test_xds_command.py",)
+_BOOTSTRAP = ("tests/unit/cli/commands/test_xds_bootstrap.py",)
+
+FAULTS_OF_XDS_CLIENTS = (
+    Fault(
+        name="xds clients: a repeated rejection is reported again after a while",
+        file="core/xds/repeated.py",
+        old="        if last.pop(key, None) is None:\n",
+        new="        if key in last:\n            continue\n        if last.pop(key, None) is None:\n",
+        tests=_NEWS,
+    ),
+    Fault(
+        name="xds clients: those of the other frontends are missing",
+        file="actors/balancer/balancer_actor.py",
+        old="        if request.others:\n",
+        new="        if not request.others:\n            return\n        if len(request.others) > 1:\n",
+        tests=_LISTED,
+    ),
+    Fault(
+        name="xds clients: a client's reason can forge lines",
+        file="actors/balancer/xds_clients.py",
+        old="reason = brief(rejection.reason, most=LONGEST_REASON)",
+        new="reason = rejection.reason[:LONGEST_REASON]",
+        tests=_LISTED,
+    ),
+    Fault(
+        name="xds clients: rejections of the other frontends are no events",
+        file="actors/balancer/balancer_actor.py",
+        old="        if self._xds is not None and rejected:\n",
+        new="        if self._xds is not None and rejected and self._is_first:\n",
+        tests=_LISTED,
+    ),
+    Fault(
+        name="xds clients: the address of a member does not lead to the clients of its services",
+        file="actors/balancer/xds_clients.py",
+        old="for each in locations if each.address in wanted}",
+        new="for each in locations if each.address == request.about}",
+        tests=_LISTED,
+    ),
+    Fault(
+        name="xds clients: a cluster of an earlier version is asked for them",
+        file="operations/queries/xds_clients.py",
+        old="if host.tree is not None and host.tree.xds_address]",
+        new="if host.tree is not None]",
+        tests=_COMMANDS,
+    ),
+    Fault(
+        name="xds clients: explain names those that reject nothing",
+        file="operations/reports/explain.py",
+        old="    return tuple(row for row in found if row.client.rejections)\n",
+        new="    return tuple(found)\n",
+        tests=_COMMANDS,
+    ),
+    Fault(
+        name="xds bootstrap: the balancer of another host comes first",
+        file="core/xds/bootstrap.py",
+        old="for host in (own, *others))",
+        new="for host in (*others, own))",
+        tests=_BOOTSTRAP,
+    ),
+    Fault(
+        name="xds bootstrap: a link to a certificate is followed, so a renewed one is not found",
+        file="cli/commands/xds_bootstrap.py",
+        old="else absolute(name)",
+        new="else str(Path(name).resolve())",
+        tests=_BOOTSTRAP,
+    ),
+    Fault(
+        name="xds bootstrap: members take the place of one that their agent names",
+        file="actors/agent/member_processes.py",
+        old="& {*self._environment, *dict(launch.environment), *dict(launch.secrets)}",
+        new="& {*self._environment}",
+        tests=("tests/unit/actors/agent/test_bootstrap_of_members.py",),
+    ),
+)

@@ -1,0 +1,201 @@
+"""People hear of incidents: with the real actors and a simulated clock."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+from support.simple_tree import SimpleTree, agent
+from unit.actors.told_people import People, receiver
+
+from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.launcher import ConfigurationNoted
+from quaestor_actors.actors.messages.view import ConfigurationView
+from quaestor_actors.core.probe import ProbeKind, ProbeSpec
+from quaestor_actors.core.restart import Backoff, Intensity, RestartType
+from quaestor_actors.core.spec import ActorSpec, RestartSpec
+
+Start = Callable[..., SimpleTree]
+UNPROBED = ProbeSpec(kind=ProbeKind.NONE)
+LIMITED = RestartSpec(backoff=Backoff(initial_s=1.0, jitter=0.0), intensity=Intensity(limit=1, period_s=60.0))
+
+
+def fail(tree: SimpleTree, *members: str) -> None:
+    """Let the processes of members end, again and again, until they have none."""
+    for _ in range(3):
+        for member in members:
+            for process in tree.members.get(member, ()):
+                tree.processes.exit(process, code=3)
+        tree.pass_time(1.0)
+
+
+def test__member_that_is_given_up__is_told_until_it_is_well(start: Start) -> None:
+    tree = start(
+        agent(count=1, probe=UNPROBED), agent("Other", first_port=6001), notify=(receiver(),), startup_retries=2
+    )
+    people = People(tree)
+    tree.processes.spawn_faults = ["No such file"] * 2
+    tree.processes.crash(tree.member("Worker/1"))
+    tree.pass_time(20.0)
+    assert people.heard == ["trigger: Worker/1 was given up"]
+    (message,) = people.messages
+    assert message.reason == tree.shown("Worker/1").reason
+    assert message.command == "quaestor explain Worker/1 --cluster hello"
+    tree.command(Command.START, "Worker/1")
+    tree.pass_time(20.0)
+    assert len(people.heard) == 1
+    tree.pass_time(20.0)
+    assert people.heard[1:] == ["resolve: over after 49 s: Worker/1 was given up"]
+    assert people.messages[1].id == message.id
+    assert people.is_written == [True, True]
+
+
+def test__agent_that_gives_up__is_one_message_for_all_its_members(start: Start) -> None:
+    tree = start(agent(count=20, probe=UNPROBED, restart=LIMITED), notify=(receiver(),))
+    people = People(tree)
+    fail(tree, "Worker/1", "Worker/2")
+    tree.pass_time(300.0)
+    assert people.heard == ["trigger: Worker was given up"]
+
+
+def test__many_members_that_crash_together__are_one_message(start: Start) -> None:
+    tree = start(agent(count=20, probe=UNPROBED), notify=(receiver(unhealthy_s=5.0),))
+    people = People(tree)
+    for _ in range(10):
+        fail(tree, *(f"Worker/{number}" for number in range(1, 21)))
+    assert people.heard == ["trigger: Worker/1, Worker/2, Worker/3 and 17 more are unhealthy"]
+    tree.pass_time(100.0)
+    assert len(people.heard) == 2
+    assert people.heard[1].startswith("resolve: over after ")
+
+
+def test__what_an_operator_does__alerts_nobody(start: Start) -> None:
+    tree = start(agent(count=4), notify=(receiver(unhealthy_s=0.0),))
+    people = People(tree)
+    for command in (
+        Command.STOP,
+        Command.START,
+        Command.DRAIN,
+        Command.START,
+        Command.RESTART,
+        Command.RESTART_ROLLING,
+    ):
+        tree.command(command, "Worker")
+        tree.pass_time(50.0)
+    tree.reload(replace(tree.spec, agents=(agent(count=1, environment=(("A", "b"),)),)))
+    tree.pass_time(50.0)
+    tree.stop()
+    tree.pass_time(50.0)
+    assert tree.has_stopped
+    assert people.heard == []
+
+
+def test__actor_that_crashes_again_and_again__is_told(start: Start) -> None:
+    broken = ActorSpec(name="Broken", class_name="support.user_actors:Missing", restart=RestartType.PERMANENT)
+    tree = start(agent(), notify=(receiver(),), actors=(broken,))
+    people = People(tree)
+    tree.pass_time(300.0)
+    assert people.heard == ["trigger: Broken is unhealthy"]
+
+
+def test__cluster_that_ends_itself__says_so_before(start: Start) -> None:
+    tree = start(agent(count=1, probe=UNPROBED, restart=LIMITED, essential=True), notify=(receiver(),))
+    people = People(tree)
+    fail(tree, "Worker/1")
+    assert tree.has_stopped
+    assert people.heard == ["trigger: the cluster was given up"]
+    assert people.messages[0].reason.startswith("the essential agent Worker gave up")
+
+
+def noted(tree: SimpleTree, number: int, result: str, reason: str = "") -> None:
+    """Have the launcher report how a configuration has turned out."""
+    view = ConfigurationView(
+        number=number, result=result, reason=reason, at=tree.clock.wall_clock(), by="jo", how="", former=None
+    )
+    tree.send(tree.root, ConfigurationNoted(view=view))
+    tree.pass_time(10.0)
+
+
+def test__failed_configurations__are_told_until_one_is_good(start: Start) -> None:
+    tree = start(agent(), notify=(receiver(),))
+    people = People(tree)
+    noted(tree, 1, "good")
+    noted(tree, 2, "on_trial")
+    assert people.heard == []
+    noted(tree, 2, "rolled_back", "Worker/1 did not serve")
+    assert people.heard == ["trigger: the changed configuration has failed"]
+    tree.pass_time(60.0)
+    noted(tree, 3, "on_trial")
+    noted(tree, 3, "paused", "Worker/2 did not serve")
+    assert [each.reason for each in people.messages] == ["Worker/1 did not serve", "Worker/2 did not serve"]
+    noted(tree, 4, "good")
+    assert people.heard[2].startswith("resolve: over after ")
+
+
+def test__refused_files__are_told_after_a_while(start: Start) -> None:
+    tree = start(agent(), notify=(receiver(),))
+    people = People(tree)
+    refusal = tree.folder / "refused.txt"
+    refusal.write_text("agents[0].ports: expected a list\nand more")
+    tree.pass_time(50.0)
+    assert people.heard == []
+    tree.pass_time(30.0)
+    assert people.heard == ["trigger: the changed configuration has failed"]
+    assert people.messages[0].reason == "agents[0].ports: expected a list"
+    refusal.write_text("")
+    tree.pass_time(10.0)
+    assert len(people.heard) == 2
+
+
+def test__machine_without_processes__sends_later(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
+    tree = start(agent(count=1, probe=UNPROBED), notify=(receiver(),), startup_retries=2)
+    people = People(tree)
+    monkeypatch.setattr(people, "begin", people.refuse)
+    tree.processes.spawn_faults = ["No such file"] * 2
+    tree.processes.crash(tree.member("Worker/1"))
+    tree.pass_time(10.0)
+    monkeypatch.undo()
+    tree.pass_time(10.0)
+    assert people.heard == ["trigger: Worker/1 was given up"]
+
+
+# Restarts
+
+
+@pytest.mark.parametrize("killed", ["notifier", "root"])
+def test__restart_between_decision_and_message__loses_and_repeats_nothing(start: Start, killed: str) -> None:
+    tree = start(agent(count=1, probe=UNPROBED), notify=(receiver(),), startup_retries=2)
+    people = People(tree)
+    people.problem = "no network"
+    tree.processes.spawn_faults = ["No such file"] * 2
+    tree.processes.crash(tree.member("Worker/1"))
+    tree.pass_time(20.0)
+    saved = json.loads((tree.folder / "logs" / "alerts.json").read_text())
+    assert len(saved["receivers"]["ops"]["letters"]) == 1
+    tree.kill(killed)
+    people.problem = ""
+    tree.pass_time(60.0)
+    assert people.heard == ["trigger: Worker/1 was given up"]
+    tree.kill(killed)
+    tree.pass_time(60.0)
+    assert len(people.heard) == 1
+    tree.command(Command.START, "Worker/1")
+    tree.kill(killed)
+    tree.pass_time(60.0)
+    assert len(people.heard) == 2
+
+
+def test__changed_receivers__go_on_with_what_they_know(start: Start) -> None:
+    tree = start(agent(count=1, probe=UNPROBED), notify=(receiver(),), startup_retries=2)
+    people = People(tree)
+    tree.processes.spawn_faults = ["No such file"] * 2
+    tree.processes.crash(tree.member("Worker/1"))
+    tree.pass_time(20.0)
+    tree.reload(replace(tree.spec, notify=(receiver(unhealthy_s=5.0), receiver(name="new"))))
+    tree.pass_time(60.0)
+    assert people.heard == ["trigger: Worker/1 was given up"] * 2
+    tree.reload(replace(tree.spec, notify=()))
+    tree.pass_time(10.0)
+    assert "notifier" not in {actor.name for actor in tree.status().actors}

@@ -1,0 +1,340 @@
+"""The actor that asks other hosts: which ones, how long it waits, and its answer for silent hosts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.simple_system import SimpleSystem
+from testbed.event_rings import events_in
+from thespian.actors import Actor, ActorSystemConventionUpdate
+from thespian.system.simpleSystemBase import PendingSend
+from thespian.system.transport.TCPTransport import TCPTransport
+
+from quaestor_actors.actors.hosts.hosts_actor import GREETING_S, LOADS_S, HostsActor
+from quaestor_actors.actors.messages.agent import Command
+from quaestor_actors.actors.messages.configuration import ConfigurationRequest
+from quaestor_actors.actors.messages.hosts import (
+    EVERY_HOST,
+    PATIENCE_S,
+    HostsReply,
+    HostsRequest,
+    PassedOn,
+    StartHosts,
+)
+from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
+from quaestor_actors.actors.messages.offers import OffersReply, OffersRequest
+from quaestor_actors.actors.messages.operator import CommandReply, CommandRequest, XdsClientsRequest
+from quaestor_actors.actors.messages.records import EventsReply, EventsRequest
+from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
+from quaestor_actors.actors.messages.supervision import Identity
+from quaestor_actors.actors.messages.view import HostView, LoadView, TreeView
+from quaestor_actors.core.crossing import CAPABILITY, SPOKEN
+from quaestor_actors.core.hosts.membership import FAREWELL, HOST, ROOT
+from quaestor_actors.core.offer_question import CountedCalls, OfferQuestion
+from quaestor_actors.core.spec import HostSpec
+
+NAMES = ("a1", "a2", "a3")
+HOSTS = tuple(HostSpec(name=name, address=f"10.0.0.{name[1]}") for name in NAMES)
+STATUS = StatusRequest(request_id="")
+STOP = CommandRequest(request_id="", command=Command.STOP, selectors=("W/1",))
+
+
+class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
+    """The root of a host: it answers unless it is silent."""
+
+    silent: set[str]
+    asked: list[tuple[str, str]]
+    name = ""
+
+    def receiveMessage(self, message: Any, sender: Any) -> None:
+        if isinstance(message, str):
+            self.name = message
+            return
+        Root.asked.append((self.name, type(message).__name__))
+        if self.name in Root.silent:
+            return
+        match message:
+            case StatusRequest():
+                tree = TreeView(cluster=self.name, actors=(), agents=(), members=(), balancer_address=None)
+                self.send(sender, StatusReply(request_id=message.request_id, tree=tree))
+            case CommandRequest():
+                self.send(sender, CommandReply(request_id=message.request_id, members=message.selectors, unknown=()))
+            case OffersRequest():
+                objections = tuple("withheld" if each.service == self.name else "" for each in message.questions)
+                counted = tuple(CountedCalls(service=service, address=at) for service, at in message.watched)
+                self.send(sender, OffersReply(request_id=message.request_id, objections=objections, counted=counted))
+            case LoadsRequest():
+                # Only the balancers of the other hosts have heard of calls.
+                known = LoadView(
+                    service="W", address="a1:1", standing="offered", load=0, calls=(("", 10, 1),), error_rate=0.1
+                )
+                self.send(
+                    sender, LoadsReply(request_id=message.request_id, loads=() if self.name == "a1" else (known,))
+                )
+
+
+class World:
+    """Host a1, and stand-ins for the others."""
+
+    def __init__(self, system: SimpleSystem, folder: Path) -> None:
+        self.system, self.folder = system, folder
+        Root.silent, Root.asked = set(), []
+        self.roots = {name: system.create(Root) for name in NAMES}
+        for name, root in self.roots.items():
+            system.send(root, name)
+        self.hosts = system.create(HostsActor)
+        start = StartHosts(
+            identity=Identity(cluster="c", name="hosts", incarnation=1),
+            hosts=HOSTS,
+            own="a1",
+            directory=folder,
+            log_directory=folder,
+        )
+        # The actor takes the sender of StartHosts for its root.
+        system._base._pendingSends.append(PendingSend(self.roots["a1"], start, self.hosts))
+        self.settle()
+        self._requests = 0
+
+    def settle(self) -> None:
+        while self.system.step():
+            pass
+
+    def pass_time(self, seconds: float) -> None:
+        self.system.clock.advance(seconds, at_due=self.settle)
+        self.settle()
+
+    def heard(self, name: str, *, there: bool = True, **capabilities: Any) -> None:
+        """Have the actor system notify the actor that a host has come or gone."""
+        address = TCPTransport.getAddressFromString(f"10.0.0.{name[1]}:7071")
+        said = {HOST: name, ROOT: self.roots[name], **capabilities}
+        self.system.send(self.hosts, ActorSystemConventionUpdate(address, said, there))
+        self.settle()
+
+    def ask(self, *asks: tuple[str, Any], patience_s: float = PATIENCE_S) -> str:
+        self._requests += 1
+        request = HostsRequest(request_id=str(self._requests), asks=asks, patience_s=patience_s)
+        external = self.system._base.actorRegistry["System:ExternalRequester"].address
+        self.system.send(self.hosts, PassedOn(request=request, reply_to=external))
+        self.settle()
+        return request.request_id
+
+    def find_objections(self, *services: str) -> tuple[str, ...]:
+        """Ask about services. Each host objects to the one with its own name."""
+        request = OffersRequest(request_id="", questions=tuple(OfferQuestion(service=s, address="") for s in services))
+        external = self.system._base.actorRegistry["System:ExternalRequester"].address
+        self.system.send(self.hosts, PassedOn(request=request, reply_to=external))
+        self.settle()
+        self.pass_time(PATIENCE_S)
+        return [one for one in self.system.heard if isinstance(one, OffersReply)][-1].objections
+
+    def ask_loads(self) -> LoadsReply:
+        external = self.system._base.actorRegistry["System:ExternalRequester"].address
+        request = LoadsRequest(request_id="", addresses=("a1:1",))
+        self.system.send(self.hosts, PassedOn(request=request, reply_to=external))
+        self.settle()
+        self.pass_time(LOADS_S)
+        return [one for one in self.system.heard if isinstance(one, LoadsReply)][-1]
+
+    def reply(self, request_id: str) -> HostsReply | None:
+        found = [one for one in self.system.heard if isinstance(one, HostsReply) and one.request_id == request_id]
+        return found[0] if found else None
+
+    def views(self, request_id: str) -> dict[str, HostView]:
+        reply = self.reply(request_id)
+        assert reply is not None
+        assert reply.own == "a1"
+        return {host.name: host for host in reply.hosts}
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> Iterator[World]:
+    """Yield host a1, which has heard of a2 and a3."""
+    system = SimpleSystem(seed=0)
+    try:
+        made = World(system, tmp_path)
+        made.heard("a2")
+        made.heard("a3")
+        yield made
+    finally:
+        system.close()
+
+
+def test__loads__come_from_the_balancers_of_all_hosts_that_answer(world: World) -> None:
+    reply = world.ask_loads()
+    assert ([each.calls for each in reply.loads], reply.is_complete) == ([(("a2", 10, 1), ("a3", 10, 1))], True)
+    Root.silent = {"a2"}
+    reply = world.ask_loads()
+    assert ([each.calls for each in reply.loads], reply.is_complete) == ([(("a3", 10, 1),)], False)
+
+
+def test__all_answer__the_reply_comes_at_once(world: World) -> None:
+    views = world.views(world.ask((EVERY_HOST, STATUS)))
+    assert {name: (view.state, view.is_current, view.reason) for name, view in views.items()} == {
+        "a1": ("here", True, ""),
+        "a2": ("joined", True, ""),
+        "a3": ("joined", True, ""),
+    }
+    assert {name: view.tree.cluster for name, view in views.items() if view.tree} == {name: name for name in NAMES}
+
+
+def test__silent_host__the_reply_comes_after_a_second_with_its_last_answer(world: World) -> None:
+    said_at = world.system.clock.wall_clock()
+    world.pass_time(2.0)
+    Root.silent = {"a3"}
+    asked = world.ask((EVERY_HOST, STATUS))
+    world.pass_time(0.99)
+    assert world.reply(asked) is None
+    world.pass_time(0.02)
+    views = world.views(asked)
+    assert (views["a2"].is_current, views["a3"].is_current) == (True, False)
+    assert (views["a3"].state, views["a3"].reason) == ("joined", "does not answer within 1 s")
+    assert views["a3"].tree is not None
+    assert views["a3"].tree_at == said_at
+
+
+def test__silent_host_is_lost_meanwhile__the_reply_comes_at_once(world: World) -> None:
+    Root.silent = {"a3"}
+    asked = world.ask((EVERY_HOST, STATUS))
+    assert world.reply(asked) is None
+    world.heard("a3", there=False)
+    views = world.views(asked)
+    assert (views["a3"].state, views["a3"].reason) == ("lost", "not heard any more")
+    # Later requests leave it out.
+    before = len(Root.asked)
+    assert world.reply(world.ask(("a3", STATUS))) is not None
+    world.pass_time(20.0)
+    assert ("a3", "StatusRequest") not in Root.asked[before:]
+
+
+def test__command__reaches_only_the_named_hosts(world: World) -> None:
+    before = len(Root.asked)
+    reply = world.reply(world.ask(("a3", STOP), ("b9", STOP)))
+    assert reply is not None
+    assert [(host, answer.members) for host, answer in reply.answers] == [("a3", ("W/1",))]
+    assert Root.asked[before:] == [("a3", "CommandRequest")]
+    assert all(host.tree is None for host in reply.hosts)
+
+
+def test__time_passes__asks_all_hosts_again_and_again(world: World) -> None:
+    Root.silent = {"a2"}
+    before = len(Root.asked)
+    world.pass_time(15.5)
+    asked = [name for name, _ in Root.asked[before:]]
+    assert (asked.count("a2"), asked.count("a3"), asked.count("a1")) == (3, 3, 0)
+
+
+def test__late_answer__is_kept_and_not_sent(world: World) -> None:
+    Root.silent = {"a3"}
+    asked = world.ask((EVERY_HOST, STATUS))
+    world.pass_time(1.01)
+    before = len(world.system.heard)
+    world.system.clock.advance(1.0)
+    tree = TreeView(cluster="late", actors=(), agents=(), members=(), balancer_address=None)
+    world.system.send(world.hosts, StatusReply(request_id=f"{asked} a3", tree=tree))
+    world.settle()
+    assert len(world.system.heard) == before
+    again = world.ask((EVERY_HOST, STATUS))
+    world.pass_time(1.01)
+    assert world.views(again)["a3"].tree == tree
+
+
+def test__hosts_come_and_go__is_an_event(world: World) -> None:
+    world.heard("a3", there=False, **{FAREWELL: True})
+    told = [(one.subject, one.before, one.after, one.reason) for one in events_in(world.folder / "hosts.events")]
+    assert told == [
+        ("a2", "awaited", "joined", "its actors are at 10.0.0.2:7071"),
+        ("a3", "awaited", "joined", "its actors are at 10.0.0.3:7071"),
+        ("a3", "joined", "lost", "it has left"),
+    ]
+    # The root got Ready, and a message for each change.
+    assert [kind for _, kind in Root.asked if kind == "HostsChanged"] == ["HostsChanged"] * 3
+
+
+def test__records__are_read_on_request(world: World) -> None:
+    external = world.system._base.actorRegistry["System:ExternalRequester"].address
+    request = EventsRequest(request_id="e", selectors=("a2",))
+    world.system.send(world.hosts, PassedOn(request=request, reply_to=external))
+    world.settle()
+    (reply,) = [one for one in world.system.heard if isinstance(one, EventsReply)]
+    assert [(event.subject, event.after) for event in reply.events] == [("a2", "joined")]
+
+
+def test__host_that_speaks_another_version__is_reported_and_gets_no_requests(world: World) -> None:
+    world.heard("a3", there=False)
+    world.heard("a3", **{CAPABILITY: (7, 8)})
+    Root.asked.clear()
+    views = world.views(world.ask((EVERY_HOST, STATUS)))
+    reason = "speaks versions 7 to 8 of the messages between hosts, this one 1 to 3"
+    assert (views["a3"].state, views["a3"].is_current, views["a3"].reason) == ("joined", False, reason)
+    assert {name for name, _ in Root.asked} == {"a1", "a2"}
+    assert views["a2"].is_current
+
+
+def test__request_that_takes_long__has_as_much_time_as_it_says(world: World) -> None:
+    Root.silent = {"a3"}
+    asked = world.ask((EVERY_HOST, STATUS), patience_s=35.0)
+    world.pass_time(34.9)
+    assert world.reply(asked) is None
+    world.pass_time(0.2)
+    assert world.views(asked)["a3"].reason == "does not answer within 35 s"
+
+
+@pytest.mark.parametrize(
+    ("request_", "reason"),
+    [
+        (ConfigurationRequest(request_id=""), "run `quaestor apply` there"),
+        (XdsClientsRequest(request_id=""), "serves no xDS"),
+    ],
+)
+def test__host_of_the_first_release__gets_no_later_request__and_is_named(
+    world: World, request_: ConfigurationRequest | XdsClientsRequest, reason: str
+) -> None:
+    world.heard("a2", **{CAPABILITY: (1, 2)})
+    Root.silent = {"a2"}
+    Root.asked.clear()
+    asked = world.ask((EVERY_HOST, request_))
+    world.pass_time(1.01)
+    views = world.views(asked)
+    assert {name for name, _ in Root.asked} == {"a1", "a2"}
+    assert views["a2"].reason == "does not answer within 1 s"
+    assert reason in views["a3"].reason
+
+
+def test__offers__each_other_host_that_is_there_has_to_agree(world: World) -> None:
+    for name in ("a2", "a3"):
+        world.heard(name, **{CAPABILITY: SPOKEN})
+    assert world.find_objections("a1", "a2", "a3") == ("", "on a2, withheld", "on a3, withheld")
+    Root.silent = {"a3"}
+    assert world.find_objections("Web") == ("host a3: does not answer within 1 s",)
+    world.heard("a3", **{CAPABILITY: SPOKEN, ROOT: None})
+    assert world.find_objections("Web") == ("host a3: its root is being started",)
+    world.heard("a3", there=False)
+    assert world.find_objections("Web") == ("",)
+
+
+@pytest.mark.parametrize("versions", [(1, 2), (7, 8)])
+def test__offers__a_host_that_cannot_answer_is_not_asked(world: World, versions: tuple[int, int]) -> None:
+    world.heard("a2", **{CAPABILITY: versions})
+    assert world.find_objections("a2") == ("",)
+    assert ("a2", "OffersRequest") not in Root.asked
+
+
+def test__offers__the_counted_calls_of_each_host_stay_apart(world: World) -> None:
+    for name in ("a2", "a3"):
+        world.heard(name, **{CAPABILITY: SPOKEN})
+    request = OffersRequest(request_id="", questions=(), watched=(("Web", "a1:5001"),))
+    external = world.system._base.actorRegistry["System:ExternalRequester"].address
+    world.system.send(world.hosts, PassedOn(request=request, reply_to=external))
+    world.settle()
+    (reply,) = (each for each in world.system.heard if isinstance(each, OffersReply))
+    assert [each.source.strip() for each in reply.counted] == ["a2", "a3"]
+
+
+def test__offers__a_new_actor_waits_for_the_first_greetings(world: World) -> None:
+    restarted = World(world.system, world.folder)
+    assert restarted.find_objections("Web") == ("host a2: not heard yet",)
+    restarted.pass_time(GREETING_S)
+    assert restarted.find_objections("Web") == ("",)

@@ -1,0 +1,254 @@
+"""`quaestor init`: whatever people type gives a configuration that works, or a message that says what to type."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from pathlib import Path
+
+import click
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from support.profiles import examples
+from testbed.command_line import Answer, quaestor
+
+from quaestor_actors.cli.commands.init import starter_of
+from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster
+from quaestor_actors.core.probe import ProbeKind
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.operations.views.starter import starter_text
+
+PROGRAMS = ("python", "python3", "pytho3", "node", "java", "uvicorn", "server", "redis-server")
+EXAMPLE = "quaestor init --service Greeter -- python server.py {Port}"
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return the current folder, with programs in it and in PATH."""
+    folder, programs = tmp_path / "shop", tmp_path / "programs"
+    for file in (folder / "server", folder / "bin" / "my server", *(programs / name for name in PROGRAMS)):
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text("#!/bin/sh\nexec sleep 60\n")
+        file.chmod(0o700)
+    monkeypatch.chdir(folder)
+    monkeypatch.setenv("PATH", str(programs), prepend=os.pathsep)
+    monkeypatch.delenv("VIRTUAL_ENV", raising=False)
+    return folder
+
+
+def written(answer: Answer, folder: Path = Path()) -> ClusterSpec:
+    """Return what a command has written, which `quaestor check` must accept without a remark."""
+    assert answer.code == 0, answer.err
+    loaded = load_cluster(folder.resolve(), environ=os.environ)
+    assert loaded.warnings == ()
+    return loaded.spec
+
+
+def first_agent(answer: Answer, folder: Path = Path()) -> AgentSpec:
+    return written(answer, folder).agents[0]
+
+
+def refused(*arguments: str) -> str:
+    """Return the message of a command that must write nothing."""
+    before = sorted(Path().iterdir())
+    answer = quaestor("init", *arguments)
+    assert (answer.code, answer.out) == (2, "")
+    assert sorted(Path().iterdir()) == before
+    return answer.err.partition("Error: ")[2].strip()
+
+
+@pytest.mark.parametrize(("count", "keys"), [("1", (True, None)), ("2", (False, 0))])
+def test__database__gets_no_successor(count: str, keys: tuple[bool, int | None]) -> None:
+    agent = first_agent(quaestor("init", "--count", count, "--", "redis-server", "--port", "{Port}"))
+    assert (agent.never_run_twice, agent.recycling.max_surge) == keys
+
+
+def test__service__is_balanced_on_free_ports(folder: Path) -> None:
+    answer = quaestor("init", "--service", "shop.v1.Greeter", "--count", "3", "--", "python", "server.py", "{Port}")
+    assert answer.out == f"wrote {CLUSTER_FILE}\n"
+    spec = written(answer)
+    assert spec.name == "shop"
+    assert spec.balancer is not None
+    assert (spec.balancer.host_name, spec.balancer.port) == ("127.0.0.1", 5150)
+    agent = spec.agents[0]
+    assert (agent.agent_type, agent.process_count, agent.ports) == ("Greeter", 3, ())
+    assert agent.service_names == ("shop.v1.Greeter",)
+    assert agent.working_directory == str(folder)
+
+
+@pytest.mark.parametrize(
+    ("command", "name"),
+    [
+        ("python3 -m shop.main {Port}", "Shop"),
+        ("python -u server.py {Port}", "Server"),
+        ("uvicorn main:app --port {Port}", "Main"),
+        ("uvicorn shop.asgi:app --port {Port}", "Shop"),
+        ("node dist/web.js {Port}", "Web"),
+        ("java -Xmx1g -jar target/shop-1.0-SNAPSHOT.jar --port={Port}", "Shop"),
+        ("java Main.java {Port}", "Main"),
+        ("./server -addr :{Port}", "Server"),
+        ("server -addr :{Port}", "Server"),
+        ("'bin/my server' {Port}", "My-server"),
+        ("python load_balancer.py {Port}", "Load_balancer"),
+        ("python LoadBalancer.py {Port}", "Worker"),
+        ("python {Port}", "Python"),
+    ],
+)
+def test__command_without_service__is_checked_by_its_port(command: str, name: str) -> None:
+    spec = written(quaestor("init", *shlex.split(command)))
+    (agent,) = spec.agents  # and no balancer
+    assert (agent.agent_type, agent.probe.kind, agent.service_names) == (name, ProbeKind.TCP, ())
+    assert shlex.split(agent.arguments) == shlex.split(command)[1:]
+
+
+def test__whole_command_in_quotes__is_split() -> None:
+    agent = first_agent(quaestor("init", "python web.py {Port}"))
+    assert (agent.agent_type, agent.arguments) == ("Web", "web.py {Port}")
+    assert first_agent(quaestor("init", "--force", "bin/my server")).arguments == ""
+
+
+def test__command_without_port__counts_as_well_while_it_runs() -> None:
+    agent = first_agent(quaestor("init", "--", "python", "consumer.py", "it's", 'a "b" \\n', ""))
+    assert agent.probe.kind is ProbeKind.NONE
+    assert shlex.split(agent.arguments) == ["consumer.py", "it's", 'a "b" \\n', ""]
+
+
+def test__port_in_a_variable__is_set_for_each_process() -> None:
+    agent = first_agent(quaestor("init", "--service", "Greeter", "PORT={Port}", "LEVEL=a b", "node", "server.js"))
+    assert agent.arguments == "server.js"
+    assert dict(agent.environment) == {"PORT": "{Port}", "LEVEL": "a b"}
+
+
+def test__other_folder__still_runs_in_the_current_one(folder: Path) -> None:
+    agent = first_agent(quaestor("init", "-c", "conf", "./server", "{Port}"), folder / "conf")
+    assert (agent.executable, agent.working_directory) == (str(folder / "server"), str(folder))
+    assert "executablePath: ../server" in (folder / "conf" / CLUSTER_FILE).read_text()
+    answer = quaestor("init", "-c", "../far away", "./server", "{Port}")
+    assert answer.out == f"wrote ../far away/{CLUSTER_FILE}, in a new directory\n"
+    assert answer.err == "next: `quaestor cluster -c '../far away'` runs it, and `quaestor status` shows it\n"
+    agent = first_agent(answer, folder.parent / "far away")
+    assert (agent.executable, agent.working_directory) == (str(folder / "server"), str(folder))
+
+
+def test__program_of_a_virtual_environment__is_found_where_that_is_not_active(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    programs = folder / ".venv" / "bin"
+    programs.mkdir(parents=True)
+    (programs / "python").symlink_to(folder / "server")
+    monkeypatch.setenv("VIRTUAL_ENV", str(folder / ".venv"))
+    monkeypatch.setenv("PATH", str(programs), prepend=os.pathsep)
+    first_agent(quaestor("init", "python", "server.py", "{Port}"))
+    assert "executablePath: .venv/bin/python\n" in Path(CLUSTER_FILE).read_text()
+
+
+@pytest.mark.parametrize(
+    ("name", "cluster"),
+    [("größe", "größe"), ("my.shop 2", "my.shop-2"), (".hidden", "hidden"), ("shop/conf", "shop"), ("...", "cluster")],
+)
+def test__folder__names_the_cluster(name: str, cluster: str) -> None:
+    folder = Path(name)
+    assert written(quaestor("init", "-c", name, "server"), folder).name == cluster
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("", f"name the command that runs your service, as in: {EXAMPLE}"),
+        ("PORT={Port}", f"name the command that runs your service, as in: {EXAMPLE}"),
+        ("python server.py {port}", "unknown placeholder {port} (did you mean {Port}?)"),
+        ("python server.py Port", "{Port} needs both braces; put it in quotes: '{Port}'"),
+        ("python server.py '{Port'", "{Port} needs both braces; put it in quotes: '{Port}'"),
+        ("python server.py --port=Port", "{Port} needs both braces; put it in quotes: '{Port}'"),
+        (
+            "python server.py {Port} --service Greeter",
+            f"--service is after the command, which would get it; write it before, as in: {EXAMPLE}",
+        ),
+        (
+            "--service 'a b' -- python server.py {Port}",
+            "expected a service name without spaces or slashes, found text 'a b'",
+        ),
+        ("-- ./serve {Port}", "there is no program ./serve in FOLDER"),
+        ("-- serve {Port}", "there is no program serve in FOLDER, nor in PATH"),
+        ("-- pytho {Port}", "there is no program pytho in FOLDER, nor in PATH; did you mean pytho3?"),
+        ("-- python 'a\udcff'", "a\\udcff is not in UTF-8"),
+    ],
+)
+def test__command_that_cannot_work__is_refused_with_the_remedy(folder: Path, arguments: str, message: str) -> None:
+    assert refused(*shlex.split(arguments)).replace(str(folder), "FOLDER") == message
+
+
+def test__service_without_port__says_where_to_write_it() -> None:
+    message = refused("--service", "Greeter", "--", "python", "server.py")
+    assert message.startswith("write {Port} where the program takes its port, as in `python server.py {Port}`")
+
+
+@pytest.mark.parametrize("name", [CLUSTER_FILE, "Quaestor.Cluster.Config.yaml", "quaestor.config.yml"])
+def test__existing_configuration__is_kept_unless_forced(name: str) -> None:
+    Path(name).write_text("mine\n")
+    answer = quaestor("init", "server", "{Port}")
+    assert (answer.code, answer.out) == (5, "")
+    assert answer.err == f"quaestor: {name} is there already; nothing was written (--force replaces it)\n"
+    assert Path(name).read_text() == "mine\n"
+    assert quaestor("init", "--force", "server", "{Port}").code == 0
+    assert quaestor("check").code == 0
+
+
+def test__existing_balancer_file__sets_up_the_balancer() -> None:
+    Path(LOAD_BALANCER_FILE).write_text("loadBalancerConfig: {port: 5199}\n")
+    spec = written(quaestor("init", "--service", "Greeter", "server", "{Port}"))
+    assert spec.balancer is not None
+    assert spec.balancer.port == 5199
+
+
+def test__folder_without_permission__is_named(folder: Path) -> None:
+    answer = quaestor("init", "-c", "/proc/nowhere", "server", "{Port}")
+    assert (answer.code, answer.err) == (1, "quaestor: cannot write /proc/nowhere: No such file or directory\n")
+    assert not (folder / CLUSTER_FILE).exists()
+
+
+@pytest.mark.parametrize("service", [(), ("--service", "Greeter")])
+def test__each_comment__is_a_setting_that_works(service: tuple[str, ...]) -> None:
+    written(quaestor("init", "--count", "3", *service, "server", "{Port}"))
+    file = Path(CLUSTER_FILE)
+    text = file.read_text()
+    commented = re.findall(r"^ +# (?:- )?\w+: ", text, re.MULTILINE)
+    assert len(commented) >= 5
+    text = re.sub(r"^( +)# ((?:- )?\w+: )", r"\1\2", text, flags=re.MULTILINE)
+    # These two exclude each other, as the comment says.
+    file.write_text(re.sub(r"^ +probe: tcp.*\n", "", text, flags=re.MULTILINE))
+    spec = load_cluster(Path.cwd(), environ=os.environ).spec
+    assert spec.balancer is not None
+    assert spec.agents[0].ports == (5161, 5162, 5163)
+
+
+WORDS = st.text(st.characters(exclude_characters="\0"), max_size=12)
+ODD_WORDS = st.sampled_from(
+    ["{Port}", "--port={Port}", "{port}", "${Port}", "'", '"', "\\", "#", "a: b", "{env:X}", "no"]
+)
+
+
+@settings(max_examples=examples(500))
+@given(
+    arguments=st.lists(WORDS | ODD_WORDS, max_size=5),
+    services=st.lists(WORDS, max_size=2),
+    variable=WORDS | ODD_WORDS,
+    cluster=st.text(st.characters(exclude_characters="\0/", exclude_categories=["Cs"]), min_size=1, max_size=20),
+)
+def test__any_words__are_refused_or_reach_the_program(
+    tmp_path_factory: pytest.TempPathFactory, arguments: list[str], services: list[str], variable: str, cluster: str
+) -> None:
+    command = (f"X={variable}", "sh", *arguments)
+    folder = tmp_path_factory.getbasetemp() / cluster
+    try:
+        starter = starter_of(command, services=tuple(services), count=2, folder=folder, environ=os.environ)
+    except click.UsageError:
+        return
+    place = tmp_path_factory.mktemp("written")
+    (place / CLUSTER_FILE).write_text(starter_text(starter), encoding="utf-8")
+    agent = load_cluster(place, environ=os.environ).spec.agents[0]
+    assert shlex.split(agent.arguments) == arguments
+    assert dict(agent.environment) == {"X": variable}
+    assert set(agent.service_names) == set(services)

@@ -1,0 +1,155 @@
+"""The tries of one call: their locations and timeouts. All servers are in this process."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
+from typing import Any
+
+import grpc
+import pytest
+from support.asked_servers import OriginalBalancer, serving
+from support.grpc_servers import TinyServer
+from testbed.waiting import wait_until
+
+from quaestor_actors.client import Balancers, NoLocationError, ServiceLocation, balanced_channel
+from quaestor_actors.client.balancers import first_choice
+from quaestor_actors.client.routing import Preference
+from quaestor_actors.rpc.service_discovery_pb2 import DiscoverServicesRequest, DiscoverServicesResponse
+
+TIMEOUT_S = 20.0
+
+Answer = Callable[[bytes, grpc.ServicerContext], bytes]
+Open = Callable[..., grpc.Channel]
+
+
+class HereBalancer(OriginalBalancer):
+    """Always returns the same locations on this machine, in the same order."""
+
+    @staticmethod
+    def _response(request: DiscoverServicesRequest, ports: Sequence[int]) -> DiscoverServicesResponse:
+        response = OriginalBalancer._response(request, ports)
+        for location in response.service_locations:
+            location.host_name = "127.0.0.1"
+        return response
+
+
+class Server(TinyServer):
+    """Answers as the test wants."""
+
+    def __init__(self, answer: Answer) -> None:
+        super().__init__()
+        kinds = {
+            "One": grpc.unary_unary_rpc_method_handler(answer),
+            "Many": grpc.stream_unary_rpc_method_handler(lambda requests, context: answer(b"".join(requests), context)),
+        }
+        self._server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler("Test", kinds),))
+
+
+@pytest.fixture
+def open_channel() -> Iterator[Open]:
+    """Return a function that starts servers, the best one first, and returns a channel to them."""
+    with ExitStack() as stack:
+
+        def begin(*answers: Answer, **arguments: Any) -> grpc.Channel:
+            servers = [stack.enter_context(Server(answer)) for answer in answers]
+            balancer = stack.enter_context(serving(HereBalancer(*(server.port for server in servers))))
+            balancers = stack.enter_context(Balancers([balancer], timeout_s=TIMEOUT_S))
+            return stack.enter_context(balanced_channel("Worker", balancers, **arguments))
+
+        yield begin
+
+
+def refuse(_request: bytes, context: grpc.ServicerContext) -> bytes:
+    context.abort(grpc.StatusCode.UNAVAILABLE, "refused")
+
+
+def greet(_request: bytes, _context: grpc.ServicerContext) -> bytes:
+    return b"hello"
+
+
+def test__best_location_refuses__each_try_goes_to_another_one(open_channel: Open) -> None:
+    channel = open_channel(refuse, refuse, greet, max_tries=3)
+    assert channel.unary_unary("/Test/One")(b"", timeout=TIMEOUT_S) == b"hello"
+
+
+def test__more_locations_refuse_than_a_call_has_tries__the_next_call_goes_to_another_one(open_channel: Open) -> None:
+    method = open_channel(refuse, refuse, refuse, greet, max_tries=3).unary_unary("/Test/One")
+    with pytest.raises(grpc.RpcError, match="refused"):
+        method(b"", timeout=TIMEOUT_S)
+    assert method(b"", timeout=TIMEOUT_S) == b"hello"
+
+
+def test__no_location_for_a_moment__the_balancer_is_asked_again() -> None:
+    class Late(HereBalancer):
+        """Knows no location in its first four answers: the client asks for the best location, then for any."""
+
+        def _response(self, request: DiscoverServicesRequest, ports: Sequence[int]) -> DiscoverServicesResponse:  # type: ignore[override]
+            return HereBalancer._response(request, ports if len(self.requests) > 4 else ())
+
+    with Server(greet) as server, serving(Late(server.port)) as address, Balancers([address]) as balancers:
+        with balanced_channel("Worker", balancers, max_tries=1) as once, pytest.raises(NoLocationError):
+            once.unary_unary("/Test/One")(b"", timeout=TIMEOUT_S)
+        with balanced_channel("Worker", balancers) as channel:
+            assert channel.unary_unary("/Test/One")(b"", timeout=TIMEOUT_S) == b"hello"
+
+
+def test__only_location_ends_before_its_successor_is_known__the_second_try_waits_for_that_one() -> None:
+    class Replacing(HereBalancer):
+        """Names the successor from the third answer on."""
+
+        def _response(self, request: DiscoverServicesRequest, _ports: Sequence[int]) -> DiscoverServicesResponse:  # type: ignore[override]
+            former, successor = self._ports
+            return HereBalancer._response(request, [successor if len(self.requests) > 2 else former])
+
+    with Server(refuse) as former, Server(greet) as successor, ExitStack() as stack:
+        balancers = stack.enter_context(
+            Balancers([stack.enter_context(serving(Replacing(former.port, successor.port)))])
+        )
+        channel = stack.enter_context(balanced_channel("Worker", balancers, max_tries=2))
+        assert channel.unary_unary("/Test/One")(b"", timeout=TIMEOUT_S) == b"hello"
+
+
+def test__location_that_failed__is_avoided_for_a_second() -> None:
+    first, second = (ServiceLocation("Worker", "localhost", port) for port in (1, 2))
+    preference = Preference(stick_s=0.0)
+    preference.drop(first, 10.0)
+    preference.drop(second, 10.5)
+    assert list(preference.avoided(10.9)) == [first, second]
+    assert list(preference.avoided(11.0)) == [second]
+    preference.drop(first, 11.1)
+    assert list(preference.avoided(11.2)) == [second, first]
+
+
+def test__every_location_has_failed__the_one_whose_failure_is_the_oldest_comes_next() -> None:
+    best, other = (ServiceLocation("Worker", "localhost", port) for port in (1, 2))
+    assert first_choice([best, other], service="Worker", scope="", avoid=[other, best]) == other
+
+
+def test__stream_of_requests__is_used_up_by_the_first_try(open_channel: Open) -> None:
+    channel = open_channel(refuse, greet)
+    with pytest.raises(grpc.RpcError, match="refused"):
+        channel.stream_unary("/Test/Many")(iter([b"a"]), timeout=TIMEOUT_S)
+
+
+def test__another_failure__is_the_answer(open_channel: Open) -> None:
+    def fail(_request: bytes, context: grpc.ServicerContext) -> bytes:
+        context.abort(grpc.StatusCode.INTERNAL, "half done")
+
+    with pytest.raises(grpc.RpcError, match="half done"):
+        open_channel(fail, greet).unary_unary("/Test/One")(b"", timeout=TIMEOUT_S)
+
+
+def test__second_try__has_the_rest_of_the_timeout(open_channel: Open) -> None:
+    left: list[float] = []
+
+    def refuse_later(request: bytes, context: grpc.ServicerContext) -> bytes:
+        wait_until(lambda: context.time_remaining() < TIMEOUT_S - 0.5, what="half a second of the call's time to pass")
+        return refuse(request, context)
+
+    def note(_request: bytes, context: grpc.ServicerContext) -> bytes:
+        left.append(context.time_remaining())
+        return b""
+
+    open_channel(refuse_later, note).unary_unary("/Test/One")(b"", timeout=TIMEOUT_S)
+    assert left[0] < TIMEOUT_S - 0.4

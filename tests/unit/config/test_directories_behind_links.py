@@ -1,0 +1,138 @@
+"""Folders behind links keep their names, so that a link can be pointed at the next release."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+from support.directories import point_at
+
+from quaestor_actors.config import CLUSTER_FILE, load_cluster
+from quaestor_actors.core.agent.launch import fingerprints
+from quaestor_actors.core.spec import AgentSpec
+from quaestor_actors.util.directory_names import (
+    current_folder,
+    remember_current_folder,
+    replaced_current_folder,
+    stable_name,
+)
+
+TEXT = """
+clusterConfig: {name: c}
+agents:
+  - {agentType: Own, executablePath: run.py}
+  - {agentType: Inside, executablePath: /bin/sleep, workingDirectory: .}
+  - {agentType: Script, executablePath: /bin/sh, commandLineArguments: "-e run.py --of=1"}
+  - {agentType: Option, executablePath: /bin/sh, commandLineArguments: --file=run.py}
+  - {agentType: Other, executablePath: /bin/sh, commandLineArguments: "-c 'exec sleep 1' gone.py --nothing="}
+"""
+
+
+@pytest.fixture
+def releases(tmp_path: Path) -> Path:
+    """Return a folder with two equal releases, and a link `current` to the first."""
+    for number in "12":
+        release = tmp_path / "releases" / number
+        release.mkdir(parents=True)
+        (release / "run.py").touch()
+        (release / CLUSTER_FILE).write_text(TEXT)
+    (tmp_path / "current").symlink_to("releases/1")
+    return tmp_path
+
+
+def agents(folder: Path) -> dict[str, AgentSpec]:
+    return {agent.agent_type: agent for agent in load_cluster(folder, environ={}).spec.agents}
+
+
+def test__release_behind_a_link__is_named_by_the_link(releases: Path) -> None:
+    current = releases / "current"
+    assert agents(current)["Own"].executable == str(current / "run.py")
+    assert agents(current)["Inside"].working_directory == str(current)
+
+
+def test__next_release__changes_agents__although_the_file_is_the_same(releases: Path) -> None:
+    before = agents(releases / "current")
+    point_at(releases / "current", "releases/2")
+    after = agents(releases / "current")
+    changed = [name for name in before if fingerprints(before[name]) != fingerprints(after[name])]
+    assert changed == ["Own", "Inside", "Script", "Option"]
+
+
+def test__one_off_step__belongs_to_the_release__although_it_names_nothing_in_it(releases: Path) -> None:
+    (releases / "current" / CLUSTER_FILE).write_text(
+        "clusterConfig: {name: shop}\nagents:\n"
+        "  Migrate: {executablePath: /bin/sh, workingDirectory: /, probe: none, restart: temporary}\n"
+        "  Web: {executablePath: /bin/sh, workingDirectory: /, dependsOn: {Migrate: completed}}\n"
+    )
+    found = agents(releases / "current")
+    assert (found["Migrate"].release, found["Web"].release) == (str(releases / "releases" / "1"), None)
+
+
+def test__folder_without_links__has_no_release(releases: Path) -> None:
+    assert {agent.release for agent in agents(releases / "releases" / "1").values()} == {None}
+
+
+def test__configuration_below_a_link__shares_the_release_with_files_beside_it(releases: Path) -> None:
+    for number in "12":
+        conf = releases / "releases" / number / "conf"
+        conf.mkdir()
+        (conf / CLUSTER_FILE).write_text(TEXT.replace("run.py", "../run.py"))
+    own = agents(releases / "current" / "conf")["Own"]
+    assert own.executable == str(releases / "current" / "run.py")
+    assert own.release == str(releases / "releases" / "1")
+
+
+@pytest.mark.parametrize(
+    ("named", "expected"),
+    [
+        ("current", "current"),
+        ("current/../1", "releases/1"),
+        ("./current/.", "current"),
+        ("releases/../current", "current"),
+    ],
+)
+def test__standing_name__leads_to_the_same_folder_as_for_the_system(
+    releases: Path, monkeypatch: pytest.MonkeyPatch, named: str, expected: str
+) -> None:
+    monkeypatch.chdir(releases)
+    found = stable_name(Path(named))
+    assert found == releases / expected
+    assert found.samefile(named)
+
+
+def test__current_folder__has_the_name_of_the_shell(releases: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(releases / "current")
+    monkeypatch.setenv("PWD", str(releases / "current"))
+    assert current_folder() == releases / "current"
+    # The shell's name does not count if it means another folder, or is not a plain path.
+    for wrong in (str(releases), f"{releases}/current/.", "current", "", f"{releases}/gone"):
+        monkeypatch.setenv("PWD", wrong)
+        assert current_folder() == releases / "releases" / "1"
+
+
+def test__removed_current_folder__has_the_name_of_the_shell(releases: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    gone = releases / "gone"
+    gone.mkdir()
+    monkeypatch.chdir(gone)
+    monkeypatch.setenv("PWD", str(gone))
+    gone.rmdir()
+    assert current_folder() == gone
+    monkeypatch.setenv("PWD", "")
+    assert current_folder() == Path(os.sep)
+
+
+def test__current_folder__behind_a_changed_link__has_a_successor(
+    releases: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quaestor_actors.util.directory_names._kept", None)
+    monkeypatch.chdir(releases / "current")
+    # After the program changed its folder, the name does not mean the current one.
+    monkeypatch.setenv("PWD", str(releases))
+    assert replaced_current_folder() is None
+    remember_current_folder(releases / "current")
+    assert replaced_current_folder() is None
+    point_at(releases / "current", "releases/2")
+    assert replaced_current_folder() == str(releases / "current")
+    (releases / "current").unlink()
+    assert replaced_current_folder() is None

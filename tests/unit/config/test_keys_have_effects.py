@@ -1,0 +1,265 @@
+"""No key is accepted without an effect: it changes the specification, and other code reads the specification."""
+
+from __future__ import annotations
+
+import ast
+import copy
+import json
+import os
+import pwd
+import re
+import shutil
+import sys
+from collections.abc import Iterator
+from dataclasses import fields, is_dataclass
+from functools import reduce
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.certificates import Authority
+from unit.config.config_fuzz_documents import good_values
+
+from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, actors, load_balancer, load_cluster
+from quaestor_actors.config.keys.models import (
+    JOB_KEYS,
+    KINDS,
+    ActorKeys,
+    AgentKeys,
+    ApiKeys,
+    BalancingKeys,
+    ClusterKeys,
+    DnsKeys,
+    EtcdKeys,
+    FloatingKeys,
+    HostKeys,
+    Keys,
+    LoadBalancerKeys,
+    MailKeys,
+    MetricsKeys,
+    NotifyKeys,
+    WebhookKeys,
+    XdsKeys,
+)
+from quaestor_actors.config.store import OF_CLIENTS, OF_MEMBERS
+from quaestor_actors.core.changes.differences import KEYS, differences
+from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.errors import ConfigError
+
+PACKAGE = Path(__file__).parents[3] / "quaestor_actors"
+
+MAIL = {"host": "h", "from": "a@b", "to": "c@d", "user": "u", "password": "{secret:first}"}
+FILE: dict[str, Any] = {
+    "clusterConfig": {
+        "name": "c",
+        "cookieFile": "cookie",
+        "hosts": {
+            "a1": {"address": "127.0.0.1", "capabilities": ["camera"]},
+            "a2": {"address": "127.0.0.1", "adminPort": 7072},
+        },
+        "metrics": {"port": 9150},
+        "api": {"port": 5180},
+        "notify": {
+            "n": {"program": "sh"},
+            "w": {"webhook": {"url": "http://w"}, "secretsFile": "secrets"},
+            "m": {"mail": MAIL, "secretsFile": "secrets"},
+        },
+        "actors": {"T": {"class": "parts:A"}},
+    },
+    "agents": [
+        {"agentType": "Worker", "executablePath": "sh"},
+        {"agentType": "KeyValueStore", "hosts": ["a1"]},
+        {"agentType": "F", "executablePath": "sh", "floating": {}},
+    ],
+}
+BALANCER_FILE: dict[str, Any] = {
+    "loadBalancerConfig": {"xds": {"port": 18000}, "dns": {"port": 5353}, "services": {"S": {}}},
+    "agents": [],
+}
+
+PLACES: dict[type[Keys], tuple[Any, ...]] = {
+    ClusterKeys: ("clusterConfig",),
+    ActorKeys: ("clusterConfig", "actors", "T"),
+    HostKeys: ("clusterConfig", "hosts", "a1"),
+    MetricsKeys: ("clusterConfig", "metrics"),
+    ApiKeys: ("clusterConfig", "api"),
+    NotifyKeys: ("clusterConfig", "notify", "n"),
+    WebhookKeys: ("clusterConfig", "notify", "w", "webhook"),
+    MailKeys: ("clusterConfig", "notify", "m", "mail"),
+    EtcdKeys: ("clusterConfig", "etcd"),
+    AgentKeys: ("agents", 0),
+    FloatingKeys: ("agents", 2, "floating"),
+    LoadBalancerKeys: ("loadBalancerConfig",),
+    XdsKeys: ("loadBalancerConfig", "xds"),
+    DnsKeys: ("loadBalancerConfig", "dns"),
+    BalancingKeys: ("loadBalancerConfig", "services", "S"),
+}
+"""Where a mapping of each kind is in its file."""
+
+VALUES: dict[str, list[Any]] = {
+    "address": ["127.0.0.2"],
+    "api": [{"port": 5181}],
+    "applyChanges": ["manual"],
+    "body": [{"text": "{Summary}"}],
+    "caCertificateFile": ["root.pem"],
+    "certificate": ["own.pem", "copy.pem"],
+    "class": ["parts:B"],
+    "clientCertificate": ["both.pem"],
+    "clientPrivateKeyFile": ["own.key", "copy.key"],
+    "cookieFile": ["copy"],
+    "dependsOn": [["KeyValueStore"]],
+    "dns": [{"port": 5354}],
+    "domain": ["services.internal"],
+    "endpoints": [["10.0.0.9:2379"]],
+    "envFile": ["variables"],
+    "etcd": [True],
+    "failedChange": ["pause"],
+    "from": ["x@y"],
+    "hosts": [{"a1": {"address": "127.0.0.1"}}, ["a1"]],
+    "incidents": [["given_up"]],
+    "mail": [MAIL, {**MAIL, "port": 25}],
+    "metrics": [{"port": 9151}],
+    "missedRuns": ["catch_up"],
+    "overlappingRuns": ["queue"],
+    "password": ["{secret:second}"],
+    "privateKeyFile": ["own.key", "copy.key"],
+    "ranking": ["original"],
+    "requires": [["camera"]],
+    "schedule": ["@daily"],
+    "services": [{"S": {"sameHostFirst": True}}],
+    "settings": [{"size": 1}],
+    "storePasswordFile": ["password", "copy"],
+    "timeZone": ["Europe/Berlin"],
+    "tokensFile": ["tokens"],
+    "url": ["http://x"],
+    "webhook": [{"url": "http://x"}, {"url": "http://y"}],
+    "xds": [{"port": 18001}],
+    "user": [pwd.getpwuid(os.geteuid()).pw_name],
+}
+"""For keys whose values name something that must exist. Other keys take the values with which fuzzing begins."""
+
+BESIDE: dict[str, dict[str, Any]] = {
+    "autoShutdown": {"restart": "transient"},
+    "certificate": {"privateKeyFile": "own.key"},
+    "clientPrivateKeyFile": {"clientCertificate": "own.pem"},
+    "enforceMutualTls": {"certificate": "own.pem", "privateKeyFile": "own.key"},
+    "mail": {"program": None, "secretsFile": "secrets"},
+    **{key: {"schedule": "@daily"} for key in JOB_KEYS},
+    "periodSeconds": {"intensity": 5},
+    "privateKeyFile": {"certificate": "own.pem"},
+    "probeCommand": {"probe": "exec"},
+    "probePath": {"probe": "http"},
+    "significant": {"restart": "transient"},
+    "storePasswordFile": {"storeUser": "u"},
+    "storeUser": {"storePasswordFile": "password"},
+    "webhook": {"program": None},
+}
+"""Other keys that a key needs, where its mapping has them."""
+
+UNREAD: dict[str, str] = {}
+"""Fields of specifications that no code reads by design, each with the reason."""
+
+
+NOT_NAMED = {"agentType", "dataDirectory", "peerPort", "etcd"}
+"""Keys that `quaestor plan` does not name: the name of an agent, and parts of etcd's arguments."""
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with the files that the values name."""
+    folder = tmp_path_factory.mktemp("keys")
+    authority = Authority(folder)
+    authority.issue("localhost", file_name="own")
+    (folder / "both.pem").write_bytes((folder / "own.pem").read_bytes() + (folder / "own.key").read_bytes())
+    secrets = b"first secret\nsecond secret\n"
+    tokens = b"bot read " + b"t" * 32
+    for name, content in (("cookie", b"c" * 32), ("password", b"secret"), ("tokens", tokens), ("secrets", secrets)):
+        (folder / name).write_bytes(content)
+    (folder / "variables").write_text("A=1")
+    for name, other in (("own.pem", "copy.pem"), ("own.key", "copy.key"), ("cookie", "copy")):
+        shutil.copy(folder / name, folder / other)
+    for file in folder.iterdir():
+        file.chmod(0o600)
+    return folder
+
+
+def specification(folder: Path, kind: type[Keys], keys: dict[str, Any]) -> ClusterSpec | None:
+    """Load the file with these keys in a mapping of a kind; None: it has a fault."""
+    is_balancers = PLACES[kind][0] == "loadBalancerConfig"
+    file = copy.deepcopy(BALANCER_FILE if is_balancers else FILE)
+    if kind is EtcdKeys or "etcd" in keys:
+        file["clusterConfig"]["etcd"] = {}
+        del file["agents"][1]
+        file["clusterConfig"]["hosts"]["a2"]["address"] = "127.0.0.2"
+    place = ("agents", 1) if kind is AgentKeys and keys.keys() & (OF_CLIENTS | OF_MEMBERS) - {"hosts"} else PLACES[kind]
+    reduce(lambda part, step: part[step], place, file).update(keys)
+    (folder / (LOAD_BALANCER_FILE if is_balancers else CLUSTER_FILE)).write_text(json.dumps(file))
+    try:
+        if is_balancers:
+            return load_balancer(folder, environ={}).spec
+        return load_cluster(folder, environ={"PATH": "/usr/bin:/bin"}, host="a1", is_tolerant=True).spec
+    except ConfigError:
+        return None
+
+
+@pytest.mark.parametrize(("kind", "key"), [(kind, key) for kind in KINDS for key in kind.names()])
+def test__every_key__changes_the_specification_and_is_named_in_plans(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, kind: type[Keys], key: str
+) -> None:
+    # Importing the class takes longer than everything else here.
+    monkeypatch.setattr(actors, "_try_out", lambda *_: ())
+    beside = {name: value for name, value in BESIDE.get(key, {}).items() if name in kind.names()}
+    without = specification(folder, kind, beside)
+    values = VALUES.get(key, good_values(kind)[key])
+    found = ((value, specification(folder, kind, {**beside, key: value})) for value in values)
+    others = ((value, spec) for value, spec in found if spec is not None)
+    # Without a required key there is no specification. Then two values must differ.
+    first = next(others)[1] if without is None else without
+    value, other = next(((value, spec) for value, spec in others if spec != first), (None, None))
+    assert other is not None, f"{key} is accepted, but does not change the specification"
+    named = {part: after for name, _, after in differences(first, other) for part in name.split(".")}
+    if kind is EtcdKeys and key == "port":
+        # A plan names the keys of the agent that `etcd` stands for.
+        named[key] = named["ports"][0]
+    assert (key in named) is (key not in NOT_NAMED), f"give {key} its name in core/changes/differences.py"
+    if isinstance(value, int | float) and key not in NOT_NAMED:
+        assert named[key] == value, f"{key} has another unit in core/changes/differences.py"
+
+
+def test__every_field_of_the_specifications__has_a_name_for_people() -> None:
+    compared = {kind: {field.name for field in fields(kind) if field.compare} for kind in specifications()}
+    assert {kind: set(keys) for kind, keys in KEYS.items()} == compared, "see KEYS in core/changes/differences.py"
+
+
+def test__every_field_of_the_specifications__is_read() -> None:
+    """Find fields that are set and never used. A field passes if any attribute that is read has its name."""
+    read = {name for file in PACKAGE.rglob("*.py") for name in read_attributes(file)}
+    unread = {f"{kind.__name__}.{field.name}" for kind in specifications() for field in fields(kind)} - {
+        f"{kind.__name__}.{name}" for kind in specifications() for name in read
+    }
+    assert unread == UNREAD.keys(), "let code read these fields, or give the reason in UNREAD"
+
+
+def specifications() -> list[type[Any]]:
+    """Return the class of a cluster's specification, and those of all its parts."""
+    found: list[type[Any]] = [ClusterSpec]
+    for kind in found:
+        # Fields that do not count in comparisons tell where a specification comes from.
+        words = {word for field in fields(kind) if field.compare for word in re.findall(r"\w+", str(field.type))}
+        parts = (vars(sys.modules[kind.__module__]).get(word) for word in sorted(words))
+        found += [part for part in parts if isinstance(part, type) and is_dataclass(part) and part not in found]
+    return found
+
+
+def read_attributes(file: Path) -> Iterator[str]:
+    """Yield the attributes that a module outside the configuration reads, except those of its own objects."""
+    if file.is_relative_to(PACKAGE / "config"):
+        return
+    own = {kind.__name__ for kind in specifications()}
+    for part in ast.parse(file.read_text(encoding="utf-8")).body:
+        is_specification = isinstance(part, ast.ClassDef) and part.name in own
+        for node in ast.walk(part):
+            if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load):
+                is_own = isinstance(node.value, ast.Name) and node.value.id == "self"
+                if not is_own or is_specification:
+                    yield node.attr

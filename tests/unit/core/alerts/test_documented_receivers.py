@@ -1,0 +1,94 @@
+"""The examples of docs/alerts.md work: their receivers get what their documents ask for."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any
+
+from support.alert_receivers import webhook
+from testbed.cluster import ROOT
+
+from quaestor_actors.adapters.alerts import sending
+from quaestor_actors.adapters.alerts.outcome import Outcome
+from quaestor_actors.config import CLUSTER_FILE, load_cluster
+from quaestor_actors.core.alerts.incidents import Action, Incident, Tell, Trouble
+from quaestor_actors.core.alerts.message import Message, to_document, worded
+from quaestor_actors.core.alerts.placeholders import NAMES
+from quaestor_actors.core.spec import IncidentKind
+
+PAGE = (ROOT / "docs" / "alerts.md").read_text(encoding="utf-8")
+EXAMPLES = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)
+KEY = "0123456789abcdef0123456789abcdef"
+
+
+def message(action: Action = Action.TRIGGER) -> Message:
+    """Return a message with the longest texts that there are."""
+    subjects = tuple(f"{'W' * 60}/{number}@{'h' * 60}" for number in range(300))
+    troubles = tuple(
+        Trouble(
+            subject=each, kind=IncidentKind.GIVEN_UP, since=0.0, reason=f'{chr(65 + at % 9)} <!channel> "{"r" * 999}'
+        )
+        for at, each in enumerate(subjects)
+    )
+    incident = Incident(subjects=subjects, kind=IncidentKind.GIVEN_UP, since=0.0, stages=frozenset())
+    tell = Tell(action=action, incident=incident, troubles=troubles if action is Action.TRIGGER else ())
+    return worded(tell, cluster="c" * 60, host="h" * 60, output=["o" * 200] * 10, at=60.0)
+
+
+def sent(folder: Path, name: str, found: Message) -> Any:
+    """Send a message by the example with this receiver, and return what a server on loopback gets in its place."""
+    (example,) = (each for each in EXAMPLES if f"\n    {name}:" in each)
+    with webhook() as server:
+        secrets = folder / "alerts.secrets"
+        secrets.touch(mode=0o600)
+        secrets.write_text(f"{name} {KEY if name == 'pagerduty' else server.url}\n")
+        (folder / CLUSTER_FILE).write_text(re.sub(r"https://\S+", server.url, example))
+        loaded = load_cluster(folder, environ={})
+        assert not loaded.warnings
+        (receiver,) = loaded.spec.notify
+        assert sending._send(receiver, found) == Outcome()
+    return server.documents[0]
+
+
+def test__slack__gets_plain_text_of_allowed_length(tmp_path: Path) -> None:
+    found = sent(tmp_path, "slack", message())
+    assert found["text"] == message().summary
+    (block,) = found["blocks"]
+    assert block["text"]["type"] == "plain_text"
+    assert len(block["text"]["text"]) <= 3000
+
+
+def test__teams__gets_an_adaptive_card(tmp_path: Path) -> None:
+    found = sent(tmp_path, "teams", message())
+    (attachment,) = found["attachments"]
+    assert (found["type"], attachment["contentType"]) == ("message", "application/vnd.microsoft.card.adaptive")
+    assert attachment["content"]["version"] == "1.4"
+    assert attachment["content"]["body"][0]["text"] == message().text
+
+
+def test__pagerduty__gets_an_event_and_its_end(tmp_path: Path) -> None:
+    begin, end = (sent(tmp_path, "pagerduty", message(action)) for action in (Action.TRIGGER, Action.RESOLVE))
+    assert (begin["event_action"], end["event_action"]) == ("trigger", "resolve")
+    assert begin["routing_key"] == KEY
+    assert begin["dedup_key"] == end["dedup_key"]
+    assert 0 < len(begin["dedup_key"]) <= 255
+    assert 0 < len(begin["payload"]["summary"]) <= 1024
+    assert begin["payload"].keys() >= {"source", "severity"}
+
+
+def test__other_examples__are_valid(tmp_path: Path) -> None:
+    others = [each for each in EXAMPLES if "webhook" not in each]
+    assert len(others) == 2
+    (tmp_path / "alerts.secrets").touch(mode=0o600)
+    (tmp_path / "alerts.secrets").write_text("smtp secret\n")
+    for example in others:
+        (tmp_path / CLUSTER_FILE).write_text(example.replace("/usr/local/bin/page", "/bin/sh"))
+        assert len(load_cluster(tmp_path, environ={}).spec.notify) == 1
+
+
+def test__table__has_all_fields_and_placeholders() -> None:
+    rows = re.findall(r"^\| (`\w+`(?:, `\w+`)*) \| (`\{.*?\}`) \|", PAGE, re.MULTILINE)
+    fields = [name for fields, _ in rows for name in re.findall(r"\w+", fields)]
+    assert fields == [name.lower() for _, places in rows for name in re.findall(r"\w+", places)]
+    assert set(fields) == {name.lower() for name in NAMES} == to_document(message()).keys()

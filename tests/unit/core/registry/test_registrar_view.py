@@ -1,0 +1,310 @@
+"""The registrar's rules for the view that its followers get."""
+
+from __future__ import annotations
+
+import pytest
+from unit.core.registry.registrar_world import FOLLOW, LEASE, WRITE, Host, World, at, key_at
+
+from quaestor_actors.core.follower import FIRST_RETRY_S, LAST_RETRY_S
+from quaestor_actors.core.location import ClientTls
+from quaestor_actors.core.registry.location_key import key_of
+from quaestor_actors.core.registry.registrar import OUTAGE_S, store_state
+from quaestor_actors.core.registry.registrar_state import NotifyFollowers, OwnComplete, RegistrarRules, StoreState
+
+RULES = RegistrarRules()
+
+
+@pytest.fixture
+def world() -> World:
+    return World()
+
+
+def fail_all(host: Host) -> None:
+    for kind in sorted(host.pending):
+        host.fail(kind)
+
+
+def outage(world: World, host: Host, *, duration_s: float = 60.0) -> None:
+    """Let the store fail every request; at the end, everything is requested again."""
+    end = world.store.now + duration_s
+    while world.store.now < end:
+        fail_all(host)
+        world.pass_time(0.1)
+    fail_all(host)
+    host.effects.clear()
+
+
+# The content of the view
+
+
+def test__own_registrations__count_as_their_owners_announced_them(world: World) -> None:
+    host = world.start(at(1, incarnation=7))
+    assert host.known == {at(1).location: at(1, incarnation=7)}
+    world.store.put(key_at(1), lease=world.store.grant())
+    world.settle()
+    world.store.delete(key_at(1))
+    world.settle()
+    world.store.wipe()
+    outage(world, host)
+    assert not host.all(NotifyFollowers)
+    assert host.known == {at(1).location: at(1, incarnation=7)}
+
+
+def test__registrations_of_other_clusters_and_of_the_original__are_in_the_view(world: World) -> None:
+    host = world.start(at(1))
+    world.store.put(key_at(2), lease=world.store.grant())
+    world.store.put(key_at(3))
+    world.settle()
+    assert host.ports() == [1, 2, 3]
+    world.store.delete(key_at(2), key_at(3))
+    world.settle()
+    assert host.ports() == [1]
+    assert all(not tell.whole for tell in host.all(NotifyFollowers))
+
+
+def test__key_that_is_deleted_and_created_again__has_a_new_incarnation(world: World) -> None:
+    host = world.start()
+    world.store.put(key_at(1))
+    world.settle()
+    first = dict(host.known or {})
+    world.store.put(key_at(1))
+    world.settle()
+    assert host.known == first
+    world.store.delete(key_at(1))
+    world.store.put(key_at(1))
+    world.settle()
+    assert host.ports() == [1]
+    assert host.known != first
+
+
+def test__key_without_lease_that_became_ours__leaves_the_view_when_the_location_stops_serving(world: World) -> None:
+    world.store.put(key_at(1))
+    host = world.start()
+    host.add(at(1))
+    host.remove(at(1))
+    assert host.ports() == [1]
+    host.answer(WRITE)
+    assert host.ports() == []
+
+
+def test__tls_settings_for_other_clusters__depend_on_the_service(world: World) -> None:
+    tls = ClientTls(ca_certificate_file="/ca.pem")
+    host = Host(world.store, rules=RegistrarRules(tls={"Secure": tls}))
+    world.hosts.append(host)
+    secure, plain, other = at(1, service="Secure", use_tls=True), at(2, service="Secure"), at(3, use_tls=True)
+    world.store.put(*(key_of(each.location) for each in (secure, plain, other)))
+    host.on(OwnComplete())
+    world.settle()
+    assert host.known is not None
+    found = {location.port: each.tls for location, each in host.known.items()}
+    assert found == {1: tls, 2: ClientTls(), 3: ClientTls()}
+
+
+# Locations that are held
+
+
+def test__location_that_vanishes_right_after_an_outage__is_held_and_keeps_its_incarnation_on_return(
+    world: World,
+) -> None:
+    host = world.start()
+    world.store.put(key_at(1), key_at(2), lease=world.store.grant())
+    world.settle()
+    before = dict(host.known or {})
+    outage(world, host)
+    world.pass_time(LAST_RETRY_S, answering=True)
+    world.store.delete(key_at(1), key_at(2))
+    world.settle()
+    world.pass_time(RULES.hold_s - LAST_RETRY_S, answering=True)
+    assert host.known == before
+    world.store.put(key_at(1), lease=world.store.grant())
+    world.settle()
+    assert host.known == before
+    world.pass_time(LAST_RETRY_S, answering=True)
+    assert host.known == {at(1).location: before[at(1).location]}
+
+
+def test__successor__sends_the_same_incarnations_as_its_predecessor(world: World) -> None:
+    host = world.start()
+    world.store.put(key_at(1), key_at(2), lease=world.store.grant())
+    world.settle()
+    before = dict(host.known or {})
+    outage(world, host)
+    world.store.delete(key_at(1), key_at(2))
+    world.store.put(key_at(1), key_at(2), lease=world.store.grant())
+    world.pass_time(LAST_RETRY_S, answering=True)
+    assert host.known == before
+    assert world.start(after=host).known == before
+    world.pass_time(RULES.hold_s, answering=True)
+    world.store.delete(key_at(1))
+    world.store.put(key_at(1))
+    world.settle()
+    assert list(host.state.kept_incarnations) == [key_at(2)]
+    after = world.start(after=host).known
+    assert after is not None
+    assert [location for location in after if after[location] != before[location]] == [at(1).location]
+
+
+def test__locations_of_a_store_that_has_lost_its_data__are_held(world: World) -> None:
+    host = world.start()
+    world.store.put(key_at(1), key_at(2))
+    world.store.put(key_at(2))
+    world.settle()
+    before = dict(host.known or {})
+    world.store.wipe()
+    fail_all(host)
+    world.pass_time(2 * FIRST_RETRY_S, answering=True)
+    assert host.known == before
+    world.store.put(key_at(2))
+    world.settle()
+    assert host.known == before
+    world.pass_time(RULES.hold_s, answering=True)
+    assert host.known == {at(2).location: before[at(2).location]}
+
+
+def test__location_that_vanishes_after_our_lease_was_lost__is_held(world: World) -> None:
+    host = world.start()
+    world.store.put(key_at(1), lease=world.store.grant())
+    world.settle()
+    world.store.revoke(host.state.lease)
+    world.pass_time(RULES.refresh_s, answering=True)
+    world.store.delete(key_at(1))
+    world.settle()
+    assert host.ports() == [1]
+    world.pass_time(RULES.hold_s, answering=True)
+    assert host.ports() == []
+
+
+def test__location_that_vanishes_at_any_other_time__leaves_the_view_at_once(world: World) -> None:
+    host = world.start()
+    world.store.put(key_at(1))
+    world.settle()
+    outage(world, host, duration_s=OUTAGE_S / 2)
+    world.pass_time(LAST_RETRY_S, answering=True)
+    world.store.delete(key_at(1))
+    world.settle()
+    assert host.ports() == []
+    outage(world, host)
+    world.pass_time(RULES.hold_s + LAST_RETRY_S, answering=True)
+    world.store.put(key_at(2))
+    world.store.delete(key_at(2))
+    world.settle()
+    assert host.ports() == []
+
+
+def test__held_location_that_returned__leaves_the_view_at_once_when_it_vanishes_later(world: World) -> None:
+    host = world.start()
+    world.store.put(key_at(1))
+    world.settle()
+    outage(world, host)
+    world.pass_time(RULES.hold_s, answering=True)
+    world.store.delete(key_at(1))
+    world.settle()
+    assert host.ports() == [1]
+    world.store.put(key_at(1))
+    world.pass_time(LAST_RETRY_S, answering=True)
+    world.store.delete(key_at(1))
+    world.settle()
+    assert host.ports() == []
+
+
+def test__held_location__is_held_again_after_a_second_outage(world: World) -> None:
+    host = world.start()
+    world.store.put(key_at(1))
+    world.settle()
+    outage(world, host)
+    world.store.delete(key_at(1))
+    world.pass_time(LAST_RETRY_S, answering=True)
+    outage(world, host)
+    assert host.ports() == [1]
+    world.pass_time(RULES.hold_s, answering=True)
+    assert host.ports() == [1]
+    world.pass_time(LAST_RETRY_S, answering=True)
+    assert host.ports() == []
+
+
+def test__held_location_that_serves_here_now__leaves_the_view_when_it_stops(world: World) -> None:
+    host = world.start()
+    world.store.put(key_at(1))
+    world.settle()
+    outage(world, host)
+    world.store.delete(key_at(1))
+    world.pass_time(LAST_RETRY_S, answering=True)
+    assert host.ports() == [1]
+    host.add(at(1))
+    world.settle()
+    host.remove(at(1))
+    assert host.ports() == []
+
+
+# The first view
+
+
+def test__first_view__waits_for_all_owners(world: World) -> None:
+    host = Host(world.store, fallback=(at(9),))
+    world.hosts.append(host)
+    host.add(at(1))
+    world.pass_time(2 * RULES.first_view_wait_s, answering=True)
+    assert host.ports() is None
+    host.on(OwnComplete())
+    assert host.ports() == [1]
+
+
+def test__first_view__waits_for_the_store_and_is_the_fallback_until_it_answers(world: World) -> None:
+    world.store.put(key_at(2))
+    host = Host(world.store, fallback=(at(8), at(9)))
+    world.hosts.append(host)
+    host.add(at(1))
+    host.on(OwnComplete())
+    assert store_state(host.state, world.store.now) is StoreState.CONNECTING
+    world.pass_time(RULES.first_view_wait_s - FIRST_RETRY_S)
+    assert host.ports() is None
+    world.pass_time(FIRST_RETRY_S)
+    assert host.ports() == [1, 8, 9]
+    assert store_state(host.state, world.store.now) is StoreState.FALLBACK
+    host.add(at(9, incarnation=5))
+    host.remove(at(9))
+    assert host.ports() == [1, 8, 9]
+    world.settle()
+    assert host.ports() == [1, 2]
+    assert store_state(host.state, world.store.now) is StoreState.FOLLOWING
+
+
+def test__fallback__never_comes_back(world: World) -> None:
+    host = Host(world.store, fallback=(at(9),))
+    world.hosts.append(host)
+    host.on(OwnComplete())
+    world.settle()
+    assert host.ports() == []
+    outage(world, host)
+    assert host.ports() == []
+
+
+# The state for people
+
+
+def test__outage__is_shown_to_people_only_if_it_lasts(world: World) -> None:
+    host = world.start()
+    world.pass_time(RULES.refresh_s)
+    host.fail(FOLLOW)
+    assert store_state(host.state, world.store.now) is StoreState.FOLLOWING
+    world.pass_time(OUTAGE_S - FIRST_RETRY_S)
+    assert store_state(host.state, world.store.now) is StoreState.FOLLOWING
+    assert host.wake_at == RULES.refresh_s + OUTAGE_S
+    world.pass_time(FIRST_RETRY_S)
+    assert store_state(host.state, world.store.now) is StoreState.DEGRADED
+    world.settle()
+    assert store_state(host.state, world.store.now) is StoreState.FOLLOWING
+    assert host.state.trouble is None
+
+
+@pytest.mark.parametrize("kind", [LEASE, FOLLOW])
+def test__store_that_answers_only_some_requests__is_degraded(world: World, kind: str) -> None:
+    host = world.start()
+    for _ in range(100):
+        world.pass_time(0.1)
+        for each in sorted(host.pending):
+            if each == kind:
+                host.fail(each)
+            else:
+                host.answer(each)
+    assert store_state(host.state, world.store.now) is StoreState.DEGRADED

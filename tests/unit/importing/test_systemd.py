@@ -1,0 +1,126 @@
+"""What the units of systemd become."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+from unit.importing.imports import refusal, translated
+
+from quaestor_actors.importing.references import NoCounterpartError
+from quaestor_actors.importing.schedules import from_calendar, from_cron, from_interval
+
+
+def test_a_service_with_its_drop_in() -> None:
+    result = translated(
+        {
+            "web.service": r"""
+                [Unit]
+                Description=The shop
+                [Service]
+                Environment="A=x y" B=old
+                ExecStart=/bin/old
+                Restart=on-failure
+                LimitNOFILE=512
+                UMask=0027
+                TimeoutStopSec=1min 5s
+                PrivateTmp=yes
+                """,
+            "web.service.d/own.conf": r"""
+                [Service]
+                Environment=B=new
+                ExecStart=
+                ExecStart=/bin/web $A ${A} \
+                # a comment within the line
+                    "%n \x41" 100%% $$
+                """,
+        }
+    )
+    assert result.command("web") == ["/bin/web", "x", "y", "x y", "web.service A", "100%", "$"]
+    assert result.keys("web", "workingDirectory", "restart", "intensity", "periodSeconds") == ["/", "transient", 5, 10]
+    assert result.keys("web", "rlimits", "umask", "maxShutdownTimeSeconds") == [{"nofile": 512}, "027", 65]
+    assert result.agents["web"]["environmentVariables"] == {"A": "x y", "B": "new"}
+    assert "# The shop\n  - agentType: web" in result.text
+    assert list(result.notes) == ["web.service:10 PrivateTmp"]
+
+
+def test_several_commands_and_the_variables_of_a_file_get_a_shell(folder: Path) -> None:
+    result = translated(
+        {
+            "a.service": f"""
+                [Service]
+                Environment=OPTIONS=default KEPT=1
+                EnvironmentFile={folder}/a.env
+                EnvironmentFile=-{folder}/none.env
+                ExecStartPre=-/bin/false
+                ExecStartPre=/bin/echo "it's; first"
+                ExecStart=/usr/bin/printf <%%s> $OPTIONS x${{OPTIONS}}
+                """,
+            "a.env": "OPTIONS=-a -b\n",
+        }
+    )
+    assert result.keys("a", "envFile", "environmentVariables", "restart") == [["./a.env"], {"KEPT": "1"}, "temporary"]
+    run = subprocess.run(result.command("a"), env={"OPTIONS": "-a -b"}, capture_output=True, text=True, check=True)
+    assert run.stdout == "it's; first\n<-a><-b><x-a -b>"
+    assert "optional" in result.notes["a.service:4 EnvironmentFile"]
+
+
+def test_a_folder_has_instances_timers_and_an_order() -> None:
+    Path("units/multi-user.target.wants").mkdir(parents=True)
+    Path("units/multi-user.target.wants/worker@eu.service").symlink_to("../worker@.service")
+    Path("units/masked.service").symlink_to("/dev/null")
+    result = translated(
+        {
+            "units/worker@.service": "[Unit]\nAfter=network.target setup.service\n[Service]\nExecStart=/bin/work %i\n",
+            "units/unused@.service": "[Service]\nExecStart=/bin/unused\n",
+            "units/setup.service": "[Service]\nType=oneshot\nExecStart=/bin/setup\n[Install]\n",
+            "units/backup.service": "[Service]\nType=oneshot\nExecStart=/bin/backup\nTimeoutStartSec=1h\n",
+            "units/nightly.timer": "[Timer]\nUnit=backup.service\nOnCalendar=03:30 Europe/Berlin\nPersistent=true\n",
+        },
+        "units",
+    )
+    assert sorted(result.agents) == ["backup", "setup", "worker-eu"]
+    assert result.command("worker-eu") == ["/bin/work", "eu"]
+    assert result.keys("worker-eu", "dependsOn") == [{"setup": "completed"}]
+    job = result.keys("backup", "schedule", "timeZone", "missedRuns", "maxRunSeconds")
+    assert job == ["30 3 * * *", "Europe/Berlin", "catch_up", 3600]
+    assert {"units/masked.service", "units/unused@.service", "units/worker@.service:2 After=network.target"} < set(
+        result.notes
+    )
+
+
+def test_an_instance_is_named_like_a_file_and_has_limits() -> None:
+    template = {"a@.service": "[Service]\nExecStart=/bin/a %I\nMemoryMax=1G\nCPUQuota=150%\n"}
+    assert "import them by name: a@1.service" in refusal(template)
+    result = translated(template, "a@srv-www.service")
+    assert result.command("a-srv-www") == ["/bin/a", "srv/www"]
+    assert result.keys("a-srv-www", "memoryLimitMegabytes", "cpuLimit") == [1074, 1.5]
+
+
+@pytest.mark.parametrize(
+    ("calendar", "schedule"),
+    [
+        ("weekly", "0 0 * * 1"),
+        ("*:0/15", "*/15 * * * *"),
+        ("*-*-* 00,12:05:00", "5 0,12 * * *"),
+        ("Fri..Sun,Mon *-*-* 08..10:00", "0 8-10 * * 0,1,5,6"),
+        ("Saturday 5/6:00", "0 5-23/6 * * 6"),
+        ("*:*:0/20", "*/20 * * * * *"),
+        ("*-01,07-01", "0 0 1 1,7 *"),
+    ],
+)
+def test_a_calendar_becomes_cron(calendar: str, schedule: str) -> None:
+    assert from_calendar(calendar) == (schedule, "")
+
+
+@pytest.mark.parametrize("calendar", ["Mon *-*-01..07 03:00", "*:*:30.5", "2030-01-01", "*-*~01", "often"])
+def test_a_calendar_that_cron_cannot_say_is_not_approximated(calendar: str) -> None:
+    with pytest.raises(NoCounterpartError):
+        from_calendar(calendar)
+
+
+def test_seconds_get_a_sixth_field():
+    assert (from_interval(15), from_cron("*/10 * * * * *")) == ("*/15 * * * * *", "*/10 * * * * *")
+    with pytest.raises(NoCounterpartError):
+        from_interval(45)

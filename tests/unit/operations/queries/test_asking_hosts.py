@@ -1,0 +1,89 @@
+"""Asking the only host of a cluster on one machine; its root may be of an earlier version."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from support.commanded_tree import CommandedTree, commanded_tree
+from support.simple_tree import agent
+from testbed.command_line import quaestor
+
+from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
+from quaestor_actors.actors.messages.status import StatusReply, StatusRequest
+from quaestor_actors.adapters.records import runtime_directory
+from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.errors import NotRunningError
+from quaestor_actors.operations.queries.hosts import (
+    ANSWER_TIMEOUT_S,
+    THIS_HOST,
+    ask_hosts,
+    ask_root,
+    fetch_status,
+    hosts_of,
+    running_cluster,
+)
+
+ANSWERED_BY_VERSION_1 = {"CommandRequest", "LoadsRequest", "ScaleRequest", "StatusRequest"}
+"""The requests that the root of version 0.1.0 answers on one machine; a `HostsRequest` gets an empty answer."""
+
+
+@pytest.fixture
+def commanded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[CommandedTree]:
+    """Yield a cluster on one machine, which verbs find."""
+    monkeypatch.setenv("QUAESTOR_LOG_DIR", str(tmp_path / "log"))
+    spec = ClusterSpec(name="hello", agents=(agent(count=2, ports=()),))
+    with commanded_tree(tmp_path, spec, monkeypatch) as commanded:
+        yield commanded
+
+
+def test__one_machine__is_one_host_without_a_name(commanded: CommandedTree) -> None:
+    hosts, answers = ask_hosts(running_cluster(None), StatusRequest(request_id=""))
+    (host,) = hosts.values()
+    assert (host.name, host.is_current, answers) == (THIS_HOST, True, {})
+    assert host.tree is not None
+    assert {member.member: member.state for member in host.tree.members} == commanded.tree.states
+    shown = fetch_status(None)
+    assert (shown.own_host, shown.hosts) == ("", ())
+    assert hosts_of(shown).keys() == {THIS_HOST}
+
+
+def test__answers__are_those_of_the_one_host(commanded: CommandedTree) -> None:
+    directory = running_cluster(None)
+    _, answers = ask_hosts(directory, LoadsRequest(request_id=""))
+    assert answers.keys() == {THIS_HOST}
+    assert isinstance(answers[THIS_HOST], LoadsReply)
+    commanded.asked.clear()
+    hosts, answers = ask_hosts(directory, {})
+    assert (hosts.keys(), answers, commanded.asked) == ({THIS_HOST}, {}, [])
+
+
+def test__verbs__ask_only_what_an_earlier_version_answers(commanded: CommandedTree) -> None:
+    for verb in ("status", "tree", "explain Worker/1", "restart Worker/1", "scale Worker 3", "wait", "logs Worker/1"):
+        assert quaestor(*verb.split()).code in {0, 5}, verb
+    assert {"CommandRequest", "ScaleRequest", "StatusRequest"} <= set(commanded.asked) <= ANSWERED_BY_VERSION_1
+
+
+def test__cluster_that_ends_meanwhile__is_not_waited_for_until_the_time_is_over(commanded: CommandedTree) -> None:
+    directory, tree = running_cluster(None), commanded.tree
+
+    def end() -> None:
+        (directory / runtime_directory.SYSTEM_NAME).unlink()
+        tree.hang(tree.process_of_actor("root"))
+
+    commanded.happens = [end]
+    began = tree.clock.now()
+    with pytest.raises(NotRunningError, match="has just stopped"):
+        ask_root(directory, lambda request_id: StatusRequest(request_id=request_id), StatusReply, timeout_s=30.0)
+    assert tree.clock.now() - began <= 2 * ANSWER_TIMEOUT_S
+
+
+def test__logs_and_events__load_neither_the_actor_system_nor_messages() -> None:
+    program = "import sys, quaestor_actors.cli.commands.events, quaestor_actors.cli.commands.logs; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
+    assert "quaestor_actors.operations.queries.records" in loaded
+    assert "quaestor_actors.transport.actor_system" not in loaded
+    assert [name for name in loaded if name.startswith("quaestor_actors.actors")] == []
